@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Minimum time between the beginning of a leadership and the first copy of a volume.
 const HANDOVER: Duration = Duration::from_secs(20);
 /// Maximum pause, in case services ask for backups or the host's clock is corrected meanwhile.
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum length of a recorded error or warning, in characters. It is part of the replicated state.
 const TEXT_CHARS_MAX: usize = 500;
 
@@ -104,7 +104,7 @@ impl BackupScheduler {
                 None
             };
             let left = begins_at.map(|at| to_duration(at.saturating_sub(now_ns())));
-            let mut pause = left.unwrap_or(LOOK_MAX).min(LOOK_MAX);
+            let mut pause = left.unwrap_or(PAUSE_MAX).min(PAUSE_MAX);
             // The leader before may still run the command after its copy.
             if matches!(self.subject, BackupTarget::Volumes(_)) {
                 pause = pause.max(HANDOVER.saturating_sub(led.1.elapsed()));

@@ -51,13 +51,13 @@ use crate::volume_backups::VolumeDestination;
 /// Timeout for calls in progress when a listener closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a manager stays a follower after it has transferred its leadership.
-const FAREWELL: Duration = Duration::from_millis(200);
+const LINGER: Duration = Duration::from_millis(200);
 /// Timeout for asking another manager whether this one is still a manager.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a manager that has joined waits to be counted as healthy.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval while waiting to be added to the Raft group.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Failure that a drill causes in a manager.
 #[derive(Debug)]
@@ -284,12 +284,12 @@ impl Manager {
                      one with --advertise-addr",
                 ));
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         // The leader's verdict may still be from before this manager had caught up.
         let settled = deadline.min(Instant::now() + VERDICT_TIMEOUT);
         while self.unhealthy_managers().contains_key(&me) && Instant::now() < settled {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -468,7 +468,7 @@ impl Manager {
         // Stays a follower for a moment, because its disk counts towards the new leader's first
         // commits, which then need not wait for the slowest one, and callers are told who leads.
         if !self.is_leader() {
-            tokio::time::sleep(FAREWELL).await;
+            tokio::time::sleep(LINGER).await;
         }
     }
 

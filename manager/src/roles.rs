@@ -18,7 +18,7 @@ use crate::consensus::{Consensus, Member, MemberStatus, RaftId};
 use crate::seam::{StateReader, StateWriter, new_write_request, wait_for_change};
 
 /// Interval between two checks of the Raft group without events.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one change of the Raft group.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -70,7 +70,7 @@ pub(crate) async fn reconcile_membership(
         let is_node = |changed: &ObjectChange| matches!(changed, ObjectChange::Node(..));
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             changed = leadership.changed() => if changed.is_err() { return },
             open = wait_for_change(&mut applied, is_node) => if !open { return },
         }

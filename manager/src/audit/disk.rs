@@ -39,7 +39,7 @@ const AT_ONCE_MAX: usize = 1_024;
 const REPEATED_NS: i64 = 60 * 1_000_000_000;
 /// Maximum different reads that are remembered.
 const READS_MAX: usize = 4_096;
-const ENDING: &str = "log";
+const EXTENSION: &str = "log";
 
 /// The thread that writes the log.
 pub(super) struct AuditLogWriter {
@@ -248,7 +248,7 @@ fn create_segment(dir: &Path, at_ns: i64, limits: AuditLogLimits) -> std::io::Re
         .append(true)
         .create(true)
         .mode(0o600)
-        .open(dir.join(format!("{at_ns:020}.{ENDING}")))
+        .open(dir.join(format!("{at_ns:020}.{EXTENSION}")))
 }
 
 /// Returns the files that may have records since `since_ns`, oldest first.
@@ -257,7 +257,7 @@ pub(super) fn list_segments(dir: Option<&Path>, since_ns: i64) -> Vec<PathBuf> {
         return Vec::new();
     };
     let begins_at = |path: &Path| -> Option<i64> {
-        let is_log = path.extension().is_some_and(|ending| ending == ENDING);
+        let is_log = path.extension().is_some_and(|ending| ending == EXTENSION);
         path.file_stem().filter(|_| is_log)?.to_str()?.parse().ok()
     };
     let mut files: Vec<(i64, PathBuf)> = entries

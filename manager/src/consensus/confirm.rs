@@ -19,7 +19,7 @@ use super::core::{ConsensusCore, consensus_stopped_error, is_quorum};
 use super::types::{LogId, RaftId, Vote};
 
 /// Delay before another manager is asked as well (hedged request).
-const PATIENCE: Duration = Duration::from_millis(10);
+const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 impl ConsensusCore {
     /// Returns this manager's vote: the leader that it follows, or itself.
@@ -64,7 +64,7 @@ impl ConsensusCore {
                 expected.insert(id);
                 asked.push(async move { (id, self.member_confirms_leadership(id, vote).await) });
             }
-            match tokio::time::timeout(PATIENCE, asked.next()).await {
+            match tokio::time::timeout(HEDGE_DELAY, asked.next()).await {
                 Ok(Some((id, true))) => {
                     self.quickest.store(id, Ordering::Relaxed);
                     follow.insert(id);

@@ -79,7 +79,7 @@ pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<RaftGro
         return Ok(RaftGroupMembership::default());
     }
     Membership::new(voters, members)
-        .map_err(|error| malformed_message_error(format!("membership: {error}")))
+        .map_err(|error| invalid_data_error(format!("membership: {error}")))
 }
 
 pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
@@ -99,7 +99,7 @@ pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
 
 pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
     let Some(log_id) = entry.log_id.as_ref().map(log_id_from_proto) else {
-        return Err(malformed_message_error("Raft log entry has no log id"));
+        return Err(invalid_data_error("Raft log entry has no log id"));
     };
     let payload = match entry.payload {
         None => EntryPayload::Blank,
@@ -164,9 +164,7 @@ pub(super) fn append_result_from_proto(answer: &RaftAppended) -> io::Result<Appe
         Some(raft_appended::Result::HigherVote(vote)) => {
             Ok(Err(StreamAppendError::HigherVote(vote_from_proto(vote))))
         }
-        None => Err(malformed_message_error(
-            "Raft append response has no result",
-        )),
+        None => Err(invalid_data_error("Raft append response has no result")),
     }
 }
 
@@ -189,10 +187,10 @@ pub(super) fn snapshot_meta_from_proto(header: RaftSnapshotHeader) -> io::Result
 
 pub(super) fn require_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
     vote.map(vote_from_proto)
-        .ok_or_else(|| malformed_message_error("Raft message has no vote"))
+        .ok_or_else(|| invalid_data_error("Raft message has no vote"))
 }
 
-pub(super) fn malformed_message_error(what: impl Into<String>) -> io::Error {
+pub(super) fn invalid_data_error(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 

@@ -136,28 +136,28 @@ impl PeerFailureDetector {
             .send_modify(|seen| seen.handover = Some((vote, Instant::now())));
     }
 
-    /// Waits up to `patience` for evidence that `id` is gone, because this manager's own connection
+    /// Waits up to `timeout` for evidence that `id` is gone, because this manager's own connection
     /// may break later than those of others.
-    pub(super) async fn wait_until_confirmed_dead(&self, id: RaftId, patience: Duration) -> bool {
-        self.wait_until(patience, |seen| seen.is_confirmed_dead(id))
+    pub(super) async fn wait_until_confirmed_dead(&self, id: RaftId, timeout: Duration) -> bool {
+        self.wait_until(timeout, |seen| seen.is_confirmed_dead(id))
             .await
     }
 
     /// Whether an election may ignore the lease of the leader that this manager follows
     /// (`current`): its own evidence shows that the leader is gone, or the leader announced a
     /// transfer.
-    pub(super) async fn may_ignore_leader_lease(&self, current: Vote, patience: Duration) -> bool {
-        self.wait_until(patience, |seen| seen.may_ignore_leader_lease(&current))
+    pub(super) async fn may_ignore_leader_lease(&self, current: Vote, timeout: Duration) -> bool {
+        self.wait_until(timeout, |seen| seen.may_ignore_leader_lease(&current))
             .await
     }
 
     async fn wait_until(
         &self,
-        patience: Duration,
+        timeout: Duration,
         is: impl FnMut(&PeerObservations) -> bool,
     ) -> bool {
         let mut seen = self.watch();
-        let waited = tokio::time::timeout(patience, seen.wait_for(is)).await;
+        let waited = tokio::time::timeout(timeout, seen.wait_for(is)).await;
         waited.is_ok_and(|seen| seen.is_ok())
     }
 }

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Maximum concurrent session handshakes.
-const WITHIN_MAX: u64 = 4_096;
+const HANDSHAKES_MAX: u64 = 4_096;
 /// Minimum and maximum retry delay for a refused node.
-const BACK_IN: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 /// Assumed handshakes per second until this leader has measured its own rate.
 const PER_SECOND: u64 = 1_000;
 
@@ -23,7 +23,7 @@ pub struct HandshakeLimiter {
 
 impl Default for HandshakeLimiter {
     fn default() -> Self {
-        Self::with_capacity(WITHIN_MAX)
+        Self::with_capacity(HANDSHAKES_MAX)
     }
 }
 
@@ -75,7 +75,7 @@ fn retry_delay(within: u64, passed: u64, since_ns: u64) -> Duration {
         passed.saturating_mul(1_000_000_000) / since_ns.max(1)
     };
     let half_ms = within.saturating_mul(500) / per_second.max(1);
-    Duration::from_millis(half_ms).clamp(BACK_IN.0, BACK_IN.1)
+    Duration::from_millis(half_ms).clamp(RETRY_DELAY.0, RETRY_DELAY.1)
 }
 
 #[cfg(test)]
@@ -103,8 +103,8 @@ mod tests {
             retry_delay(4_000, 4_000, second),
             Duration::from_millis(500)
         );
-        assert_eq!(retry_delay(4_000, 1_000_000, second), BACK_IN.0);
-        assert_eq!(retry_delay(4_000, 1, 60 * second), BACK_IN.1);
-        assert_eq!(retry_delay(u64::MAX, 1, 0), BACK_IN.1);
+        assert_eq!(retry_delay(4_000, 1_000_000, second), RETRY_DELAY.0);
+        assert_eq!(retry_delay(4_000, 1, 60 * second), RETRY_DELAY.1);
+        assert_eq!(retry_delay(u64::MAX, 1, 0), RETRY_DELAY.1);
     }
 }

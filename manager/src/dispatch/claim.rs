@@ -118,7 +118,7 @@ fn record_duplicate_host(term: &LeadershipTerm, node_id: &str, member: &NodeEntr
             );
             let addr = addr.to_owned();
             *duplicate = Some(DuplicateHost { addr, seen_ns });
-            term.stirred.notify_one();
+            term.node_event.notify_one();
         }
     }
 }

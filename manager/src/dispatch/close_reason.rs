@@ -48,11 +48,11 @@ impl CloseReason {
         let error = match self {
             Self::NotLeader => return Some(not_leader_status(leadership)),
             Self::Gone | Self::Left => return None,
-            Self::Busy(back_in) => {
+            Self::Busy(retry_after) => {
                 let message =
-                    format!("too many workers are opening sessions: retry in {back_in:?}");
+                    format!("too many workers are opening sessions: retry in {retry_after:?}");
                 let error = Error::new(Code::Exhausted, message);
-                return Some(status_with_retry_delay(error, *back_in));
+                return Some(status_with_retry_delay(error, *retry_after));
             }
             Self::Denied(error) => {
                 return Some(status_with_retry_delay(error.clone(), DENIED_PAUSE));
@@ -77,9 +77,9 @@ impl CloseReason {
 }
 
 /// Returns the error with the time to wait before reconnecting.
-fn status_with_retry_delay(error: Error, back_in: Duration) -> Status {
+fn status_with_retry_delay(error: Error, retry_after: Duration) -> Status {
     let mut status = Status::from(error);
-    let millis = u64::try_from(back_in.as_millis()).unwrap_or(u64::MAX);
+    let millis = u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX);
     status.metadata_mut().insert(BUSY_METADATA, millis.into());
     status
 }

@@ -81,7 +81,7 @@ impl LeadershipTerm {
         // Hosts without a session count as well, because one may reconnect soon, and its kernel
         // keeps the old tables until then.
         let is_behind = |id: &&NodeId| {
-            let session = self.roster.session(id);
+            let session = self.nodes.session(id);
             let report = session.and_then(|s| s.network_sync_state().report);
             let is_up = |node: &Arc<Node>| node.state() != NodeState::Down;
             world.node(id).is_some_and(is_up) && report.is_none_or(|r| r.revision < version)
@@ -94,7 +94,7 @@ impl LeadershipTerm {
     /// Handles a host's confirmation that it has applied the network tables of `revision`.
     pub(super) fn on_network_tables_applied(&self, node_id: &str, revision: u64) {
         for (task_id, node_id) in self.drains.confirm_revision(node_id, revision) {
-            if let Some(session) = self.roster.session(&node_id) {
+            if let Some(session) = self.nodes.session(&node_id) {
                 session.mailbox.notify_drained(task_id);
             }
         }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::close_reason::CloseReason;
-use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
+use super::leadership_term::{CLOSE_TIMEOUT, LeadershipTerm};
 use super::node_registry::NodeEntry;
 
 /// Maximum queued replies per stream; a worker that reads none gets no more.
@@ -30,7 +30,7 @@ pub(super) async fn serve_heartbeats(
         broken: false,
     };
     member.on_heartbeat_stream_opened();
-    term.roster.record_new_connection(term.now_ns());
+    term.nodes.record_new_connection(term.now_ns());
     let ending = tokio::select! {
         biased;
         () = term.token.cancelled() => CloseReason::NotLeader,
@@ -42,7 +42,7 @@ pub(super) async fn serve_heartbeats(
     };
     drop(open);
     if let Some(status) = ending.to_status(&term.shared.leadership()) {
-        let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, replies.send(Err(status))).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, replies.send(Err(status))).await;
     }
 }
 
@@ -55,8 +55,8 @@ async fn respond_to_heartbeats(
 ) -> bool {
     loop {
         let period = Duration::from_nanos(term.heartbeat_period_ns());
-        let patience = period.saturating_mul(SILENT_PERIODS);
-        let heartbeat = match tokio::time::timeout(patience, inbound.message()).await {
+        let timeout = period.saturating_mul(SILENT_PERIODS);
+        let heartbeat = match tokio::time::timeout(timeout, inbound.message()).await {
             Ok(Ok(Some(heartbeat))) => heartbeat,
             Ok(Ok(None)) => return false,
             Ok(Err(_)) | Err(_) => return true,
@@ -82,7 +82,7 @@ impl Drop for ConnectionGuard<'_> {
         let now_ns = self.term.now_ns();
         self.member.on_heartbeat_stream_closed(self.broken, now_ns);
         if self.broken {
-            self.term.stirred.notify_one();
+            self.term.node_event.notify_one();
         }
     }
 }

@@ -32,7 +32,7 @@ const WRITES_MAX: usize = 256;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Timeout for sending the reason when a connection or a stream ends.
-pub(super) const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Dispatcher state that every manager has, leading or not.
 pub(super) struct DispatcherState {
@@ -73,11 +73,11 @@ pub(super) struct LeadershipTerm {
     /// Cancelled when the leadership ends.
     pub token: CancellationToken,
     pub shared: Arc<DispatcherState>,
-    pub roster: NodeRegistry,
+    pub nodes: NodeRegistry,
     /// Managers and removed nodes, as workers are told them.
     pub members: MemberCache,
     /// Signals an event that may change the state of a node.
-    pub stirred: Notify,
+    pub node_event: Notify,
     pub logs: LogBroker,
     /// Subscriptions of nodes to network changes.
     pub interests: NetworkSubscriptions,
@@ -106,9 +106,9 @@ impl LeadershipTerm {
             is_outdated: AtomicBool::new(false),
             token: shared.shutdown.child_token(),
             shared: shared.clone(),
-            roster: NodeRegistry::default(),
+            nodes: NodeRegistry::default(),
             members: MemberCache::default(),
-            stirred: Notify::new(),
+            node_event: Notify::new(),
             logs: LogBroker::default(),
             interests: NetworkSubscriptions::default(),
             parts: EncodedSectionCache::default(),
@@ -132,9 +132,9 @@ impl LeadershipTerm {
         self.shared.clock.now_ns()
     }
 
-    /// Returns a node's entry in the roster, and creates it if there is none.
+    /// Returns a node's entry in the registry, and creates it if there is none.
     pub fn node_entry(&self, node_id: &str) -> Arc<NodeEntry> {
-        self.roster.get_or_insert(node_id, self.now_ns())
+        self.nodes.get_or_insert(node_id, self.now_ns())
     }
 
     /// Returns the cached heartbeat period, without reading the state.

@@ -44,14 +44,14 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
     let world = term.world();
     // Only hosts whose session is old enough should answer the others' probes.
     let settled = world.nodes().filter(|node| {
-        let session = term.roster.session(node.id());
+        let session = term.nodes.session(node.id());
         session.is_some_and(|session| session.began.elapsed() > SETTLED_AFTER)
     });
     let settled: BTreeMap<&str, &Node> = settled
         .filter_map(|node| Some((data_path_addr(node)?, node.as_ref())))
         .collect();
     let hosts = world.nodes().map(|node| {
-        let session = term.roster.session(node.id());
+        let session = term.nodes.session(node.id());
         let state = session.map(|session| session.network_sync_state());
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();

@@ -455,29 +455,29 @@ mod tests {
 
     #[test]
     fn a_stall_is_noticed_and_an_ordinary_pause_is_not() {
-        let roster = NodeRegistry::default();
+        let nodes = NodeRegistry::default();
         let grace_ns = 2_000_000_000;
-        assert_eq!(roster.last_stall_end_ns(1, grace_ns), 0);
-        assert_eq!(roster.last_stall_end_ns(400_000_000, grace_ns), 0);
+        assert_eq!(nodes.last_stall_end_ns(1, grace_ns), 0);
+        assert_eq!(nodes.last_stall_end_ns(400_000_000, grace_ns), 0);
         assert_eq!(
-            roster.last_stall_end_ns(9_000_000_000, grace_ns),
+            nodes.last_stall_end_ns(9_000_000_000, grace_ns),
             9_000_000_000
         );
         assert_eq!(
-            roster.last_stall_end_ns(9_100_000_000, grace_ns),
+            nodes.last_stall_end_ns(9_100_000_000, grace_ns),
             9_000_000_000
         );
     }
 
     #[tokio::test]
     async fn a_removed_node_loses_all_its_connections() {
-        let roster = NodeRegistry::default();
-        let member = roster.get_or_insert("n1", 1);
+        let nodes = NodeRegistry::default();
+        let member = nodes.get_or_insert("n1", 1);
         let session = session(1);
         member.open_session(&session, 1);
-        roster.retain(|id| id != "n1");
+        nodes.retain(|id| id != "n1");
         assert_eq!(session.wait_ended().await, CloseReason::Removed);
         assert!(member.removed.is_cancelled());
-        assert!(roster.session("n1").is_none());
+        assert!(nodes.session("n1").is_none());
     }
 }

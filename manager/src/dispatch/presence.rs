@@ -19,18 +19,18 @@ use super::leadership_term::LeadershipTerm;
 use super::liveness::{HeartbeatTiming, LivenessTransition, NodeLiveness, evaluate_liveness};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
-const GATHER: Duration = Duration::from_millis(5);
+const DEBOUNCE: Duration = Duration::from_millis(5);
 /// Minimum pause between two checks of the nodes, even if a deadline is due at once.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Pause after a pass over all nodes, as a multiple of its duration. It bounds the share of time
 /// that passes take; with very many nodes, each pass covers more changes.
-const LOOK_PART: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 /// Maximum pause between two checks of the nodes when nothing happens.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Timeout of a write; the next pass retries it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pause after a write, which the local state may not show yet.
-const PAUSE_TOLD: Duration = Duration::from_millis(100);
+const PAUSE_AFTER_WRITE: Duration = Duration::from_millis(100);
 /// Interval of the pulse, which distinguishes a stall of this process from silent nodes.
 const PULSE: Duration = Duration::from_millis(200);
 /// Maximum nodes per write.
@@ -42,19 +42,23 @@ pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
     loop {
         let timing = term.heartbeat_timing();
         let now_ns = term.now_ns();
-        let floor_ns = term.roster.last_stall_end_ns(now_ns, timing.grace_ns);
+        let floor_ns = term.nodes.last_stall_end_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
         let (plan, next_ns) = evaluate_node_liveness(&term, &mut doubt, timing, floor_ns, now_ns);
-        let rest = began.elapsed().saturating_mul(LOOK_PART);
+        let rest = began.elapsed().saturating_mul(PAUSE_FACTOR);
         let acted = plan.commit(&term).await;
         let now_ns = term.now_ns();
         let pause = next_ns.map_or(PAUSE_MAX, |at| {
             Duration::from_nanos(at.saturating_sub(now_ns)).min(PAUSE_MAX)
         });
-        let pause = if acted { pause.min(PAUSE_TOLD) } else { pause };
+        let pause = if acted {
+            pause.min(PAUSE_AFTER_WRITE)
+        } else {
+            pause
+        };
         tokio::select! {
             () = tokio::time::sleep(pause.max(PAUSE_MIN).max(rest)) => {}
-            () = term.stirred.notified() => tokio::time::sleep(rest.max(GATHER)).await,
+            () = term.node_event.notified() => tokio::time::sleep(rest.max(DEBOUNCE)).await,
         }
     }
 }
@@ -63,7 +67,7 @@ pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
 pub(super) async fn detect_stalls(term: Arc<LeadershipTerm>) {
     loop {
         let grace_ns = term.heartbeat_timing().grace_ns;
-        term.roster.last_stall_end_ns(term.now_ns(), grace_ns);
+        term.nodes.last_stall_end_ns(term.now_ns(), grace_ns);
         tokio::time::sleep(PULSE).await;
     }
 }
@@ -89,13 +93,13 @@ fn evaluate_node_liveness(
 ) -> (NodeStateChanges, Option<u64>) {
     let world = term.world();
     let is_member = term.members.active_node_filter(&world);
-    term.roster.retain(&is_member);
+    term.nodes.retain(&is_member);
     let mut plan = NodeStateChanges {
         grace: Duration::from_nanos(timing.grace_ns),
         ..NodeStateChanges::default()
     };
     let mut next_ns: Option<u64> = None;
-    let entry = |node: &Node| term.roster.get_or_insert(node.id(), now_ns);
+    let entry = |node: &Node| term.nodes.get_or_insert(node.id(), now_ns);
     let mut vitals: Vec<(&Arc<Node>, NodeLiveness)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
@@ -109,7 +113,7 @@ fn evaluate_node_liveness(
     };
     let to_come = vitals.iter().filter(to_come).count();
     let rush_ns = term
-        .roster
+        .nodes
         .last_mass_reconnect_end_ns((vitals.len(), to_come), now_ns);
     vitals.retain(|(node, vital)| !node.is_awaiting_reconnect() || vital.session);
     for (_, vital) in &mut vitals {
@@ -200,7 +204,7 @@ async fn mark_nodes_lost(
     if state == NodeState::Down {
         // The node's tasks are being replaced, so it must open a new session and report what it
         // runs.
-        for session in node_ids.iter().filter_map(|id| term.roster.session(id)) {
+        for session in node_ids.iter().filter_map(|id| term.nodes.session(id)) {
             session.end(CloseReason::Silent);
         }
     }
@@ -208,7 +212,7 @@ async fn mark_nodes_lost(
 
 /// Commits that a node is ready, because it has a session and its heartbeats arrive.
 async fn mark_node_ready(term: &LeadershipTerm, node_id: &str) {
-    let Some(session) = term.roster.session(node_id) else {
+    let Some(session) = term.nodes.session(node_id) else {
         return;
     };
     let verb = term.build_node_ready_write(node_id, &session, Vec::new());

@@ -154,7 +154,7 @@ async fn request_reverse_connection(
         (&reach.node, what.to_owned())
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
-    let session = term.roster.session(node_id).ok_or_else(|| {
+    let session = term.nodes.session(node_id).ok_or_else(|| {
         let message = format!("node {name} is not connected to the leader, and {what}");
         Error::unavailable(message).hint("skep node ls shows its state")
     })?;

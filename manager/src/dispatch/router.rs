@@ -180,14 +180,14 @@ impl RoutingBatch {
     fn deliver_to_mailboxes(self, term: &LeadershipTerm) {
         let world = term.world();
         if self.all || self.removed {
-            term.roster.retain(term.members.active_node_filter(&world));
+            term.nodes.retain(term.members.active_node_filter(&world));
         }
         if self.all || self.cluster {
             term.heartbeat_timing();
-            term.stirred.notify_one();
+            term.node_event.notify_one();
         }
         if self.all || self.managers || self.removed || self.root {
-            for (node_id, session) in term.roster.sessions() {
+            for (node_id, session) in term.nodes.sessions() {
                 if self.all {
                     session.mailbox.request_resync(world.version());
                 }
@@ -200,12 +200,12 @@ impl RoutingBatch {
             }
         }
         if self.level {
-            for (_, session) in term.roster.sessions() {
+            for (_, session) in term.nodes.sessions() {
                 session.redescribe.notify_one();
             }
         }
         for node_id in &self.roles {
-            if let Some(session) = term.roster.session(node_id)
+            if let Some(session) = term.nodes.session(node_id)
                 && let Some(role) = role_needing_renewal(&world, node_id)
             {
                 session.mailbox.request_cert_renewal(role);
@@ -218,12 +218,12 @@ impl RoutingBatch {
             let concerned: BTreeSet<NodeId> = if changes.came_or_went.is_empty() {
                 term.interests.affected_nodes(&changes)
             } else {
-                term.roster.sessions().into_iter().map(|s| s.0).collect()
+                term.nodes.sessions().into_iter().map(|s| s.0).collect()
             };
             // The drain begins before the hosts are notified, because one may confirm at once.
             term.start_drain(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {
-                if let Some(session) = term.roster.session(&node_id) {
+                if let Some(session) = term.nodes.session(&node_id) {
                     session
                         .mailbox
                         .mark_networks_changed(self.version, &changes);
@@ -231,7 +231,7 @@ impl RoutingBatch {
             }
         }
         for (node_id, tasks) in self.tasks {
-            if let Some(session) = term.roster.session(&node_id) {
+            if let Some(session) = term.nodes.session(&node_id) {
                 session.mailbox.mark_tasks_changed(self.version, tasks);
             }
         }

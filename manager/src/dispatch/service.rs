@@ -63,10 +63,10 @@ impl Dispatcher {
         MapResponseLayer::new(attach_streaming_body as ResponseMapper).named_layer(server)
     }
 
-    /// Returns the current term's state. A newly elected manager gets `patience` to create it.
+    /// Returns the current term's state. A newly elected manager gets `timeout` to create it.
     pub(super) async fn current_term(
         &self,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<LeadershipTerm>, Status> {
         let mut known = self.shared.follow.leadership();
         let decided = known
@@ -77,7 +77,7 @@ impl Dispatcher {
             return Err(not_leader_status(&leadership));
         }
         let mut terms = self.terms.clone();
-        if let Ok(Ok(term)) = tokio::time::timeout(patience, terms.wait_for(Option::is_some)).await
+        if let Ok(Ok(term)) = tokio::time::timeout(timeout, terms.wait_for(Option::is_some)).await
             && let Some(term) = term.clone()
         {
             return Ok(term);

@@ -18,7 +18,7 @@ use tonic::Streaming;
 use super::admission::HandshakePermit;
 use super::close_reason::CloseReason;
 use super::description::fill_missing_fields;
-use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
+use super::leadership_term::{CLOSE_TIMEOUT, LeadershipTerm};
 use super::node_registry::{NodeEntry, Session};
 use super::outbox::{Outbox, QueuedMessage};
 use super::rate_limit::RateLimiter;
@@ -51,7 +51,7 @@ pub(super) async fn run(
     if !matches!(ending, CloseReason::Denied(_)) {
         tracing::info!(node_id = peer.node_id, ?ending, "worker session ended");
     }
-    let last_words = async {
+    let send_reason = async {
         if ending == CloseReason::Removed {
             let notice = Notice {
                 kind: notice::Kind::Removed.into(),
@@ -69,7 +69,7 @@ pub(super) async fn run(
             let _ = outbox.send(Err(status)).await;
         }
     };
-    let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, last_words).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, send_reason).await;
 }
 
 async fn serve_session(
@@ -102,10 +102,10 @@ async fn serve_session(
     let now_ns = term.now_ns();
     let place = match term.handshakes.try_acquire(now_ns) {
         Ok(place) => place,
-        Err(back_in) => {
+        Err(retry_after) => {
             // A node that waits as told is not silent, so expect it only after twice the delay.
-            member.extend_grace_period(now_ns, back_in.saturating_mul(2));
-            return CloseReason::Busy(back_in);
+            member.extend_grace_period(now_ns, retry_after.saturating_mul(2));
+            return CloseReason::Busy(retry_after);
         }
     };
     let complete = |partial| fill_missing_fields(&term.world(), &peer.node_id, partial);
@@ -160,7 +160,7 @@ impl Drop for SessionGuard<'_> {
         let now_ns = self.term.now_ns();
         self.member.close_session(self.session, self.left, now_ns);
         self.session.end(CloseReason::Gone);
-        self.term.stirred.notify_one();
+        self.term.node_event.notify_one();
         self.term.logs.refresh_all();
     }
 }
@@ -195,8 +195,8 @@ impl WorkerSession<'_> {
             return CloseReason::Replaced;
         }
         drop(place);
-        self.term.roster.record_new_connection(self.term.now_ns());
-        self.term.stirred.notify_one();
+        self.term.nodes.record_new_connection(self.term.now_ns());
+        self.term.node_event.notify_one();
         self.term.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
         tokio::select! {

@@ -12,7 +12,7 @@ use skep_proto::companions;
 use skep_proto::v1::{Service, Task, TaskState};
 
 /// How long a group answers the nodes in it.
-const HOLDS: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(1);
 
 /// Nodes with tasks that use the same image. Each list is ordered by id.
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ impl PullGroupCache {
         }
         groups.retain(|_, (until, _)| now < *until);
         let group = Arc::new(ImagePullGroup::new(world, service, task, companion));
-        groups.insert(key, (now + HOLDS, group.clone()));
+        groups.insert(key, (now + TTL, group.clone()));
         group
     }
 }

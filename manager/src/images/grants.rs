@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use skep_proto::id::NodeId;
 
 /// Lifetime of a read permission for an image; the node has to start reading within it.
-const HOLDS: Duration = Duration::from_secs(3_600);
+const TTL: Duration = Duration::from_secs(3_600);
 /// Maximum read permissions; beyond them, the one that ends first is dropped.
 const GRANTS_MAX: usize = 65_536;
 
@@ -33,7 +33,7 @@ impl ImageReadGrants {
             let first = first.0.clone();
             grants.remove(&first);
         }
-        grants.insert((NodeId::from(node_id), image_id.to_owned()), now + HOLDS);
+        grants.insert((NodeId::from(node_id), image_id.to_owned()), now + TTL);
     }
 
     /// Whether the node may read an image with one of these ids.
@@ -58,6 +58,6 @@ mod tests {
         assert!(grants.allows("a", &ids, now));
         assert!(!grants.allows("b", &ids, now));
         assert!(!grants.allows("a", &ids[..1], now));
-        assert!(!grants.allows("a", &ids, now + HOLDS));
+        assert!(!grants.allows("a", &ids, now + TTL));
     }
 }

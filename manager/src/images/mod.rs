@@ -44,7 +44,7 @@ const ASKED_MAX: usize = 32;
 /// Timeout for a node's list of images.
 const HELD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a manager's engine to resolve an image name; shorter, because a task waits for it.
-const MEANING_TIMEOUT: Duration = Duration::from_millis(1_500);
+const LOCAL_LOOKUP_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Timeout for a linearizable read of the replicated state.
 const NEEDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for resolving an image name, including the registry's answer.
@@ -146,7 +146,7 @@ impl ImagesService {
         let asked = world.managers().filter(|node| nodes::is_up(node));
         let asked = asked.map(|node| {
             self.nodes
-                .look_up_image(node, request.clone(), MEANING_TIMEOUT)
+                .look_up_image(node, request.clone(), LOCAL_LOOKUP_TIMEOUT)
         });
         let found = join_all(asked).await;
         common_image_id(found.into_iter().flatten().collect())

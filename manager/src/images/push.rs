@@ -25,7 +25,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum progress messages queued for the client.
-const NEWS_MAX: usize = 64;
+const PROGRESS_MAX: usize = 64;
 
 type ProgressSender = mpsc::Sender<Result<PushedImage, Status>>;
 
@@ -77,7 +77,7 @@ impl ImagesService {
         } else {
             Vec::new()
         };
-        let (news, waiting) = mpsc::channel(NEWS_MAX);
+        let (news, waiting) = mpsc::channel(PROGRESS_MAX);
         let service = self.clone();
         tokio::spawn(async move {
             // Last node that has started and can serve the image, and its position in its chain.

@@ -18,7 +18,7 @@ const BATCH_BYTES_SOFT_MAX: usize = 512 << 10;
 
 /// Pause after a decision of which a part could not be recorded, because of a manager of an older
 /// version.
-const LOWERED_PAUSE_NS: Nanos = 1_000_000_000;
+const DOWNGRADE_PAUSE_NS: Nanos = 1_000_000_000;
 
 /// A response to send once the log entry is committed.
 type PendingResponse = (oneshot::Sender<WriteOutcome>, Result<WriteResponse>);
@@ -110,7 +110,7 @@ impl Batch {
             decision.wake_at
         } else {
             // It decides the same again, until all managers know what it wants to note.
-            Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
+            Some(self.at_ns.saturating_add(DOWNGRADE_PAUSE_NS))
         }
     }
 

@@ -17,7 +17,7 @@ use crate::clock::{now_ns, to_nanos};
 const SKEW_NS_MAX: Nanos = 5_000_000_000;
 /// How long a larger difference must last before it is corrected, because time synchronisation may
 /// still fix the host's clock after a boot.
-const ASTRAY_MIN: Duration = Duration::from_secs(60);
+const SKEW_DURATION_MIN: Duration = Duration::from_secs(60);
 
 /// The swarm's clock. Strictly increasing except for corrections, so that the planner can tell what
 /// preceded an update from what the update created.
@@ -26,7 +26,7 @@ pub(super) struct Clock {
     last: Nanos,
     read_at: Instant,
     /// Time at which the host's clock was first found wrong, and by how much.
-    astray: Option<(Instant, Nanos)>,
+    skew: Option<(Instant, Nanos)>,
 }
 
 impl Clock {
@@ -40,7 +40,7 @@ impl Clock {
         Self {
             last: newest.max(host),
             read_at,
-            astray: None,
+            skew: None,
         }
     }
 
@@ -61,11 +61,11 @@ impl Clock {
         let off = host.saturating_sub(steady);
         let next = if off.saturating_abs() > SKEW_NS_MAX {
             let is_same = |by: Nanos| by.saturating_sub(off).saturating_abs() <= SKEW_NS_MAX;
-            let earlier = self.astray.filter(|(_, by)| is_same(*by));
-            self.astray = Some(earlier.unwrap_or((at, off)));
+            let earlier = self.skew.filter(|(_, by)| is_same(*by));
+            self.skew = Some(earlier.unwrap_or((at, off)));
             steady
         } else {
-            self.astray = None;
+            self.skew = None;
             // If the swarm's clock is ahead of the host's, it runs at half speed until the host
             // catches up.
             host.max(self.last.saturating_add(passed / 2))
@@ -77,11 +77,11 @@ impl Clock {
 
     fn take_skew_correction_at(&mut self, host: Nanos, at: Instant) -> Option<Nanos> {
         let now = self.time_at(host, at);
-        let (since, _) = self.astray?;
-        if at.saturating_duration_since(since) < ASTRAY_MIN {
+        let (since, _) = self.skew?;
+        if at.saturating_duration_since(since) < SKEW_DURATION_MIN {
             return None;
         }
-        self.astray = None;
+        self.skew = None;
         self.last = host;
         Some(host.saturating_sub(now))
     }

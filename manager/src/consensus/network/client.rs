@@ -56,17 +56,17 @@ pub(in crate::consensus) struct PeerClient {
     target: RaftId,
     addr: String,
     /// Whether the client carries log entries or heartbeats.
-    lane: TrafficClass,
+    class: TrafficClass,
     beats: HeartbeatStream,
 }
 
 impl PeerClientFactory {
-    fn peer_client(&self, target: RaftId, member: &Member, lane: TrafficClass) -> PeerClient {
+    fn peer_client(&self, target: RaftId, member: &Member, class: TrafficClass) -> PeerClient {
         PeerClient {
             network: self.clone(),
             target,
             addr: member.addr.clone(),
-            lane,
+            class,
             beats: HeartbeatStream::default(),
         }
     }
@@ -85,8 +85,8 @@ impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
 }
 
 impl PeerClient {
-    fn client(&self, lane: TrafficClass) -> RaftClient<Channel> {
-        self.network.peers.client(self.target, &self.addr, lane)
+    fn client(&self, class: TrafficClass) -> RaftClient<Channel> {
+        self.network.peers.client(self.target, &self.addr, class)
     }
 
     /// Refuses to send the state to a manager of an older version, which would lose parts of it: one
@@ -163,15 +163,15 @@ fn decode_error(error: io::Error) -> RpcError {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-/// Waits up to `patience` for the response to a call.
+/// Waits up to `timeout` for the response to a call.
 async fn call_with_timeout<T>(
-    patience: Duration,
+    timeout: Duration,
     answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, RpcError> {
-    let status = match tokio::time::timeout(patience, answer).await {
+    let status = match tokio::time::timeout(timeout, answer).await {
         Ok(Ok(response)) => return Ok(response.into_inner()),
         Ok(Err(status)) => status,
-        Err(_) => Status::deadline_exceeded(format!("no response within {patience:?}")),
+        Err(_) => Status::deadline_exceeded(format!("no response within {timeout:?}")),
     };
     Err(status_to_rpc_error(status))
 }
@@ -205,14 +205,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let (target, mut client) = (self.target, self.client(self.lane));
+        let (target, mut client) = (self.target, self.client(self.class));
         Box::pin(async move {
             // Raft's backoff for an unreachable manager runs inside its request stream, so without
             // waiting for the first request it would never take effect.
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
-            if self.lane == TrafficClass::Control {
+            if self.class == TrafficClass::Control {
                 // A heartbeat is a single request.
                 let pause = option.hard_ttl() / 2;
                 let request = append_to_proto(target, &first);

@@ -21,7 +21,7 @@ use crate::consensus::types::{Member, RaftId};
 /// Timeout for opening a failure detection stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of a connection attempt; a timeout does not prove that the process is gone.
-const KNOCK_TIMEOUT: Duration = Duration::from_millis(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Backoff between connection attempts, ms. Short at first, because the process may be dying.
 const PAUSES_MS: [u64; 9] = [1, 2, 5, 10, 20, 50, 100, 200, 400];
 
@@ -189,7 +189,7 @@ impl PeerLinkMonitor {
     /// Whether the address refuses connections. Only a refusal proves that the process is gone;
     /// silence may be the network.
     async fn is_connection_refused(&self) -> bool {
-        let dialled = tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await;
+        let dialled = tokio::time::timeout(CONNECT_TIMEOUT, host::connect(&self.addr)).await;
         matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }

@@ -62,25 +62,25 @@ impl PeerConnections {
         &self,
         id: RaftId,
         addr: &str,
-        lane: TrafficClass,
+        class: TrafficClass,
     ) -> RaftClient<Channel> {
         let certificate = self.credentials.cert_pem();
         let addrs = self.addrs.lock();
         let addr = addrs.get(&id).map_or(addr, String::as_str);
         let mut connections = self.connections.lock();
-        if let Some(known) = connections.get(&(id, lane))
+        if let Some(known) = connections.get(&(id, class))
             && known.addr == addr
             && known.certificate == certificate
         {
             return known.client.clone();
         }
-        let client = self.dial(lane, addr);
+        let client = self.dial(class, addr);
         let connection = Connection {
             addr: addr.to_owned(),
             certificate,
             client: client.clone(),
         };
-        connections.insert((id, lane), connection);
+        connections.insert((id, class), connection);
         client
     }
 
@@ -94,10 +94,14 @@ impl PeerConnections {
     }
 
     /// Returns a client on a separate, uncached connection.
-    pub(in crate::consensus) fn dial(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
+    pub(in crate::consensus) fn dial(
+        &self,
+        class: TrafficClass,
+        addr: &str,
+    ) -> RaftClient<Channel> {
         // The connection's Tokio tasks must run on consensus' own threads, whoever calls this.
         let _inside = self.runtime.enter();
-        let keepalive_interval = match lane {
+        let keepalive_interval = match class {
             TrafficClass::Control => Duration::from_secs(2),
             // These connections are mostly idle; the timeout detects a host that fails silently.
             TrafficClass::Log | TrafficClass::Bulk => Duration::from_secs(10),

@@ -35,7 +35,7 @@ use crate::identity::authorize_raft_member;
 use crate::seam::RpcResult;
 
 /// How long to wait for this manager's own evidence of a failure that a caller reports.
-const EVIDENCE_PATIENCE: Duration = Duration::from_millis(30);
+const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(30);
 /// Timeout between two chunks of a snapshot.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time spent on a membership change or leadership transfer for a caller.
@@ -87,7 +87,7 @@ impl RaftService {
         match self.0.vote_and_last_log_id().await {
             Ok((vote, _)) if vote.committed => {
                 evidence
-                    .may_ignore_leader_lease(vote, EVIDENCE_PATIENCE)
+                    .may_ignore_leader_lease(vote, EVIDENCE_TIMEOUT)
                     .await
             }
             _ => false,
@@ -276,7 +276,7 @@ impl RaftRpc for RaftService {
         let message = self.authorize_message(request, |message| message.to)?;
         let evidence = &self.0.evidence;
         let gone = evidence
-            .wait_until_confirmed_dead(message.leader, EVIDENCE_PATIENCE)
+            .wait_until_confirmed_dead(message.leader, EVIDENCE_TIMEOUT)
             .await;
         let (vote, last) = self.0.vote_and_last_log_id().await?;
         Ok(Response::new(RaftEvidenceResponse {

@@ -14,7 +14,7 @@ use skep_proto::v1::RaftEntry;
 use super::flusher::Flusher;
 use super::meta::{put_last_purged, put_vote};
 use super::{Batch, LOG, Store};
-use crate::consensus::convert::{entry_from_proto, entry_to_proto, malformed_message_error};
+use crate::consensus::convert::{entry_from_proto, entry_to_proto, invalid_data_error};
 use crate::consensus::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// Maximum bytes of entries read for one message to another manager; the first entry is read
@@ -50,9 +50,7 @@ impl Store {
         let first = self.last_purged()?.map_or(0, |id| id.index + 1);
         for (next, item) in (first..).zip(self.log_range(first, None)?) {
             if item?.0 != next {
-                return Err(malformed_message_error(format!(
-                    "log entry {next} is missing"
-                )));
+                return Err(invalid_data_error(format!("log entry {next} is missing")));
             }
         }
         self.last_entry()?;
@@ -102,7 +100,7 @@ impl Store {
     fn decode_entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
         let value = self.decrypt_value(LOG, key, value)?;
         let entry = RaftEntry::decode(value.as_slice())
-            .map_err(|error| malformed_message_error(format!("log: {error}")))?;
+            .map_err(|error| invalid_data_error(format!("log: {error}")))?;
         entry_from_proto(entry)
     }
 
@@ -128,7 +126,7 @@ impl Store {
 fn index_from_key(key: &[u8]) -> io::Result<u64> {
     key.try_into()
         .map(u64::from_be_bytes)
-        .map_err(|_| malformed_message_error("log entry key is not a valid index"))
+        .map_err(|_| invalid_data_error("log entry key is not a valid index"))
 }
 
 pub(super) fn put_entry(batch: &mut Batch, entry: &Entry) {

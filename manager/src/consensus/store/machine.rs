@@ -15,7 +15,7 @@ use tokio::sync::{broadcast, watch};
 use super::meta::put_last_applied;
 use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
-use crate::consensus::convert::malformed_message_error;
+use crate::consensus::convert::invalid_data_error;
 use crate::consensus::types::{
     ApplyResponse, LogId, Snapshot, SnapshotMeta, StoredGroupMembership, TypeConfig,
 };
@@ -97,7 +97,7 @@ impl StateMachine {
                 EntryPayload::Normal(proposal) => {
                     let transaction = proposal.transaction().map_err(|error| {
                         let index = entry.log_id.index;
-                        malformed_message_error(format!("log entry {index}: {error}"))
+                        invalid_data_error(format!("log entry {index}: {error}"))
                     })?;
                     let applied = self.world.apply(&transaction);
                     put_changes(&mut batch, &self.world, &applied);
@@ -192,7 +192,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (store, at) = (self.store.clone(), meta.clone());
         let (world, file) = run_blocking(move || {
             if snapshot.verify()? != at {
-                return Err(malformed_message_error(
+                return Err(invalid_data_error(
                     "the received snapshot does not match the metadata that the leader sent",
                 ));
             }

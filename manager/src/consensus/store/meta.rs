@@ -7,7 +7,7 @@ use skep_proto::v1::{RaftLinkBeat, RaftLogId, RaftSnapshotHeader, RaftVote};
 
 use super::{Batch, META, Store};
 use crate::consensus::convert::{
-    log_id_from_proto, log_id_to_proto, malformed_message_error, snapshot_meta_from_proto,
+    invalid_data_error, log_id_from_proto, log_id_to_proto, snapshot_meta_from_proto,
     snapshot_meta_to_proto, vote_from_proto, vote_to_proto,
 };
 use crate::consensus::types::{LogId, RaftId, SnapshotMeta, Vote};
@@ -67,7 +67,7 @@ impl Store {
         };
         let bytes = self.decrypt_value(META, key, &sealed)?;
         M::decode(bytes.as_slice()).map(Some).map_err(|error| {
-            malformed_message_error(format!("{}: {error}", String::from_utf8_lossy(key)))
+            invalid_data_error(format!("{}: {error}", String::from_utf8_lossy(key)))
         })
     }
 }

@@ -55,7 +55,7 @@ pub use sealer::StoreCipher;
 pub use snapshot::{SNAPSHOT_BYTES_MAX, SnapshotFile};
 
 pub use crate::compat::consensus_store::*;
-use crate::consensus::convert::malformed_message_error;
+use crate::consensus::convert::invalid_data_error;
 use crate::keys::ManagerKeys;
 
 /// Log bytes since the last snapshot that trigger a new one, if entries are few but large.
@@ -241,7 +241,7 @@ impl Store {
         self.place
             .sealer
             .decrypt(&aead_associated_data(family, key), value)
-            .map_err(|why| malformed_message_error(format!("{} {why}", describe_key(family, key))))
+            .map_err(|why| invalid_data_error(format!("{} {why}", describe_key(family, key))))
     }
 
     fn flush(&self) -> io::Result<()> {

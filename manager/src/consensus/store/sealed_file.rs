@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use skep_proto::seal::{Key, KeyId, OVERHEAD_BYTES, random_bytes};
 
 use super::StoreCipher;
-use crate::consensus::convert::malformed_message_error;
+use crate::consensus::convert::invalid_data_error;
 
 const MARK: &[u8; 8] = b"SKEPSLD1";
 const ID_BYTES: usize = 16;
@@ -41,7 +41,7 @@ pub(super) struct EncryptedFile {
 impl EncryptedFile {
     /// Opens the file; its content is still unverified.
     pub fn open(path: &Path, sealer: &StoreCipher) -> io::Result<Self> {
-        let wrong = |what: &str| malformed_message_error(format!("{} {what}", path.display()));
+        let wrong = |what: &str| invalid_data_error(format!("{} {what}", path.display()));
         let file = File::open(path)?;
         let sealed = file.metadata()?.len();
         let mut head = [0; HEAD_BYTES + OVERHEAD_BYTES];
@@ -94,7 +94,7 @@ impl EncryptedFile {
         let place = frame_associated_data(&self.id, index, last);
         self.key.open(&place, &sealed).ok_or_else(|| {
             let why = "was modified, truncated or damaged: integrity check failed";
-            malformed_message_error(format!("{} {why}", self.path.display()))
+            invalid_data_error(format!("{} {why}", self.path.display()))
         })
     }
 

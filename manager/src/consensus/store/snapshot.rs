@@ -19,7 +19,7 @@ use skep_proto::v1::{RaftSnapshotHeader, Record};
 use super::sealed_file::{EncryptedFile, EncryptedFileWriter, FRAME_BYTES};
 use super::{StoreCipher, StoreLocation};
 use crate::consensus::convert::{
-    malformed_message_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
+    invalid_data_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
 };
 use crate::consensus::types::SnapshotMeta;
 
@@ -78,7 +78,7 @@ impl SnapshotFile {
         self.file.read_exact_at(&mut expected, body)?;
         if sum.finish().as_ref() != expected {
             let text = format!("snapshot {}: checksum mismatch", self.path.display());
-            return Err(malformed_message_error(text));
+            return Err(invalid_data_error(text));
         }
         Ok(self.read_header()?.0)
     }
@@ -89,7 +89,7 @@ impl SnapshotFile {
         let mut world = World::default();
         while let Some(bytes) = read_delimited(&mut reader)? {
             let record = Record::decode(bytes.as_slice())
-                .map_err(|error| malformed_message_error(format!("snapshot record: {error}")))?;
+                .map_err(|error| invalid_data_error(format!("snapshot record: {error}")))?;
             world.load(record);
         }
         Ok(world)
@@ -100,7 +100,7 @@ impl SnapshotFile {
             .checked_sub(SHA256_OUTPUT_LEN as u64)
             .filter(|body| *body > MARK.len() as u64)
             .ok_or_else(|| {
-                malformed_message_error(format!("snapshot {} is truncated", self.path.display()))
+                invalid_data_error(format!("snapshot {} is truncated", self.path.display()))
             })
     }
 
@@ -122,7 +122,7 @@ impl SnapshotFile {
         }
         let (path, [name @ .., format]) = (self.path.display(), mark);
         if !MARK.starts_with(&name) {
-            return Err(malformed_message_error(format!("{path} is not a snapshot")));
+            return Err(invalid_data_error(format!("{path} is not a snapshot")));
         }
         let newer = Error::unsupported(format!(
             "{path} is a snapshot of format {}; skep {} supports formats up to 1",
@@ -138,10 +138,10 @@ impl SnapshotFile {
         self.check_magic()?;
         let mut reader = self.section_reader(MARK.len() as u64, self.body_len()?);
         let header = read_delimited(&mut reader)?.ok_or_else(|| {
-            malformed_message_error(format!("snapshot {} is truncated", self.path.display()))
+            invalid_data_error(format!("snapshot {} is truncated", self.path.display()))
         })?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
-            .map_err(|error| malformed_message_error(format!("snapshot header: {error}")))?;
+            .map_err(|error| invalid_data_error(format!("snapshot header: {error}")))?;
         Ok((snapshot_meta_from_proto(header)?, reader))
     }
 }
@@ -166,7 +166,7 @@ impl Read for SectionReader {
 
 /// Reads one length-delimited message; `None` at the end.
 fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let invalid_length = || malformed_message_error("snapshot record has an invalid length");
+    let invalid_length = || invalid_data_error("snapshot record has an invalid length");
     let (mut length, mut shift) = (0u64, 0);
     loop {
         let mut byte = [0u8];
@@ -174,7 +174,7 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
             return if shift == 0 {
                 Ok(None)
             } else {
-                Err(malformed_message_error("snapshot record is truncated"))
+                Err(invalid_data_error("snapshot record is truncated"))
             };
         }
         let [byte] = byte;
@@ -193,7 +193,7 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     reader.by_ref().take(length).read_to_end(&mut bytes)?;
     if bytes.len() as u64 != length {
-        return Err(malformed_message_error("snapshot record is truncated"));
+        return Err(invalid_data_error("snapshot record is truncated"));
     }
     Ok(Some(bytes))
 }

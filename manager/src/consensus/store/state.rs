@@ -8,7 +8,7 @@ use skep_core::state::{AppliedTransaction, World};
 use skep_proto::v1::{Head, Kind, Record, Remembered, record};
 
 use super::{Batch, STATE, Store};
-use crate::consensus::convert::malformed_message_error;
+use crate::consensus::convert::invalid_data_error;
 
 /// Key of the record with the state's version.
 const HEAD: &[u8] = b"h";
@@ -60,7 +60,7 @@ impl Store {
             let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
                 let key = String::from_utf8_lossy(&key);
-                malformed_message_error(format!("record {key}: {error}"))
+                invalid_data_error(format!("record {key}: {error}"))
             })?;
             world.load(record);
         }

@@ -51,7 +51,7 @@ pub(super) struct VolumeCopier<'a> {
     to: Arc<Node>,
     pub progress: CopyProgress,
     /// Whether the data passes through this manager, because the nodes do not reach each other.
-    carries: AtomicBool,
+    is_relayed: AtomicBool,
 }
 
 impl<'a> VolumeCopier<'a> {
@@ -62,7 +62,7 @@ impl<'a> VolumeCopier<'a> {
             from,
             to,
             progress: CopyProgress::default(),
-            carries: AtomicBool::new(false),
+            is_relayed: AtomicBool::new(false),
         }
     }
 
@@ -103,7 +103,7 @@ impl<'a> VolumeCopier<'a> {
             pass: true,
             since: String::new(),
         };
-        if !self.carries.load(Ordering::Relaxed) {
+        if !self.is_relayed.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
             let (read, write) = (read.clone(), write.clone());
             let begun = DirectVolumeTransfer::begin(self.parts, nodes, read, write, from_scratch);
@@ -115,7 +115,7 @@ impl<'a> VolumeCopier<'a> {
             }
         }
         self.copy_via_manager(read, write, from_scratch).await?;
-        self.carries.store(true, Ordering::Relaxed);
+        self.is_relayed.store(true, Ordering::Relaxed);
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::LogTarget;
 use super::tracker::{LogRequestTracker, RequestedTask, StreamOutcome};
-use crate::dispatch::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
+use crate::dispatch::leadership_term::{CLOSE_TIMEOUT, LeadershipTerm};
 
 /// Longest interval between two checks of a log subscription when nothing happens.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -137,13 +137,13 @@ pub(super) async fn run_subscription(term: &LeadershipTerm, subscription: &Subsc
     };
     subscription.done.cancel();
     for (part, node_id) in subscription.tracker().active_requests() {
-        if let Some(session) = term.roster.session(&node_id) {
+        if let Some(session) = term.nodes.session(&node_id) {
             session.mailbox.unsubscribe_logs(&part);
         }
     }
     if lost {
         let error = Error::unavailable("the leader changed while streaming logs");
-        let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, subscription.out.send(Err(error))).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, subscription.out.send(Err(error))).await;
     }
 }
 
@@ -159,7 +159,7 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
                 node_id: task.node_id.clone(),
             })
             .collect();
-        let session_of = |node_id: &str| term.roster.session(node_id).map(|s| s.serial);
+        let session_of = |node_id: &str| term.nodes.session(node_id).map(|s| s.serial);
         let next = subscription
             .tracker()
             .reconcile(&wanted, session_of, now_ns);
@@ -174,13 +174,13 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
             subscription.turns.retain(|id| active.contains(id));
         }
         for (part, node_id) in &next.stop {
-            if let Some(session) = term.roster.session(node_id) {
+            if let Some(session) = term.nodes.session(node_id) {
                 session.mailbox.unsubscribe_logs(part);
             }
         }
         for (node_id, serial, ask) in next.ask {
             let part = ask.id.clone();
-            let session = term.roster.session(&node_id);
+            let session = term.nodes.session(&node_id);
             if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe_logs(ask)) {
                 let outcome = StreamOutcome::Missing(
                     "the log request could not be sent to the node".to_owned(),

@@ -13,7 +13,7 @@ pub const ANSWER_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Maximum requests to a node when logs are not followed.
 const ATTEMPTS_MAX: u32 = 3;
 /// Retry delay for a node whose stream broke while its session goes on.
-const AGAIN_NS: u64 = 1_000_000_000;
+const RETRY_DELAY_NS: u64 = 1_000_000_000;
 
 /// State of a log request to one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl NodeLogRequest {
 
     /// Whether the request waits for its retry, because its stream broke but not its session.
     fn awaits_retry(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
-        matches!(self.state, RequestState::Broken(at) if now_ns < at.saturating_add(AGAIN_NS))
+        matches!(self.state, RequestState::Broken(at) if now_ns < at.saturating_add(RETRY_DELAY_NS))
             && session_of(&self.node_id) == Some(self.session)
     }
 
@@ -156,7 +156,9 @@ impl LogRequestTracker {
         }
         let check_at = |part: &NodeLogRequest| match part.state {
             RequestState::Asked(at) => Some(at.saturating_add(ANSWER_TIMEOUT_NS)),
-            RequestState::Broken(at) => Some(at.saturating_add(AGAIN_NS)).filter(|at| now_ns < *at),
+            RequestState::Broken(at) => {
+                Some(at.saturating_add(RETRY_DELAY_NS)).filter(|at| now_ns < *at)
+            }
             _ => None,
         };
         next.at_ns = self.parts.values().filter_map(check_at).min();
@@ -533,12 +535,15 @@ mod tests {
         tracker.mark_ended(&id, StreamOutcome::Broken, 7);
         let next = tracker.reconcile(&tasks, |_| Some(1), 8);
         assert!(next.ask.is_empty() && next.gaps.is_empty() && !next.idle);
-        assert_eq!(next.at_ns, Some(7 + AGAIN_NS));
-        let next = tracker.reconcile(&tasks, |_| Some(1), 7 + AGAIN_NS);
+        assert_eq!(next.at_ns, Some(7 + RETRY_DELAY_NS));
+        let next = tracker.reconcile(&tasks, |_| Some(1), 7 + RETRY_DELAY_NS);
         assert_eq!(next.ask.len(), 1);
-        tracker.mark_ended(&next.ask[0].2.id, StreamOutcome::Broken, 8 + AGAIN_NS);
+        tracker.mark_ended(&next.ask[0].2.id, StreamOutcome::Broken, 8 + RETRY_DELAY_NS);
         assert_eq!(
-            tracker.reconcile(&tasks, |_| None, 9 + AGAIN_NS).gaps.len(),
+            tracker
+                .reconcile(&tasks, |_| None, 9 + RETRY_DELAY_NS)
+                .gaps
+                .len(),
             1
         );
     }
