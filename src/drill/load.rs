@@ -105,9 +105,19 @@ impl LoadGenerator {
         self.samples.lock().clone()
     }
 
-    /// Stops each client after its current call; returns all calls.
-    pub async fn stop(self) -> Vec<CallSample> {
+    /// Tells each client to stop after its current call.
+    pub fn request_stop(&self) {
         self.stop.cancel();
+    }
+
+    /// Whether all clients have stopped, so that no call is pending.
+    pub fn has_stopped(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Stops each client after its current call; returns all calls.
+    pub async fn stop(&self) -> Vec<CallSample> {
+        self.request_stop();
         let _ = tokio::time::timeout(CALL_TIMEOUT, self.tasks.wait()).await;
         self.samples()
     }

@@ -36,7 +36,7 @@ pub use crate::compat::drill::*;
 pub(crate) use host::{HostDrill, HostReport};
 pub(crate) use partition::{CallOutcome, IsolatedLeaderReport};
 pub(crate) use report::format_duration;
-pub(crate) use round::run_round;
+pub(crate) use round::Round;
 
 /// Timeout of a request that is not part of the load.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);

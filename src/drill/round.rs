@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -17,12 +18,16 @@ use super::load::{CallKind, CallSample, LoadGenerator};
 use super::partition::{IsolatedLeaderReport, probe_isolated_leader};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
-use super::{CHECK_TIMEOUT, LeaderFailureMode, Manager, Options};
+use super::{CHECK_TIMEOUT, LeaderFailureMode, Manager, Options, with_timeout};
 
 /// Timeout for ending the leader or cutting its network.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval for the state of the managers.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for removing all services of a round, which may have to wait for an election.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum concurrent removals of services.
+const REMOVALS_MAX: usize = 64;
 
 /// Runs one round. `managers` are all managers of the swarm, including the leader.
 pub async fn run(managers: &[Manager], options: &Options, round: u32) -> Result<Report> {
@@ -36,104 +41,172 @@ pub async fn run_with_progress(
     round: u32,
     progress: &Progress,
 ) -> Result<Report> {
-    run_round(managers, options, round, progress, None).await
+    let round = Round::start(managers, options, round).await?;
+    round.run(progress, None).await
 }
 
-/// Runs one round. With `minority`, it also observes the leader during and after a cut.
-pub(crate) async fn run_round(
-    managers: &[Manager],
-    options: &Options,
-    round: u32,
-    progress: &Progress,
-    mut minority: Option<&mut IsolatedLeaderReport>,
-) -> Result<Report> {
-    let plan = fetch_failover_plan(managers).await?;
-    let leader = find_manager(managers, &plan.leader)?;
-    if options.mode == LeaderFailureMode::Cut && is_local_addr(&leader.addr) {
-        return Err(Error::precondition(format!(
+/// A round whose load has started. The load creates services until [`Round::run`] returns; a caller
+/// that cancels it must call [`Round::clean_up`].
+pub(crate) struct Round<'a> {
+    managers: &'a [Manager],
+    options: &'a Options,
+    number: u32,
+    leader: &'a Manager,
+    term: u64,
+    /// Surviving manager through which the swarm is checked and cleaned up.
+    witness: Manager,
+    tasks_before: BTreeMap<String, String>,
+    /// Start of the names of this round's services.
+    prefix: String,
+    load: LoadGenerator,
+}
+
+impl<'a> Round<'a> {
+    /// Checks that the leader can be taken down, and starts the load. Changes nothing if it fails or
+    /// is cancelled.
+    pub async fn start(managers: &'a [Manager], options: &'a Options, number: u32) -> Result<Self> {
+        let plan = fetch_failover_plan(managers).await?;
+        let leader = find_manager(managers, &plan.leader)?;
+        if options.mode == LeaderFailureMode::Cut && is_local_addr(&leader.addr) {
+            return Err(Error::precondition(format!(
             "the leader {} is on this host: partitioning its network would also cut off the drill",
             leader.hostname
         ))
         .hint("run the drill on another host; use a context if that host is not a manager"));
-    }
-    let survivors: Vec<Manager> = managers
-        .iter()
-        .filter(|m| plan.others.contains(&m.node_id))
-        .cloned()
-        .collect();
-    let witness = survivors.first().ok_or_else(|| {
-        Error::precondition("no manager would remain after the leader is taken down")
-    })?;
-    let tasks_before = running_tasks(witness).await?;
-    let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
-
-    let load = LoadGenerator::start(&survivors, options, &prefix);
-    progress.start_round(load.clients.clone(), load.sample_log());
-    tokio::time::sleep(options.settle).await;
-    let end = match take_down_leader(leader, plan.term, options).await {
-        Ok(end) => end,
-        Err(error) => {
-            load.stop().await;
-            remove_drill_services(witness, &prefix).await;
-            return Err(error);
         }
-    };
-    progress.set_leader_failure_time(end.at);
-    if let Some(minority) = &mut minority {
-        minority.reactions = probe_isolated_leader(leader, &prefix).await;
-    }
-    let served =
-        wait_for_client_recovery(&load, end.gone_at, &leader.node_id, options.patience).await;
-    tokio::time::sleep(options.settle).await;
-    let clients = load.clients.clone();
-    let samples = load.stop().await;
-    served?;
-
-    let acknowledged: BTreeSet<&String> = samples
-        .iter()
-        .filter(|s| s.call == CallKind::Write)
-        .filter_map(|s| s.result.as_ref().ok())
-        .collect();
-    let kept: BTreeSet<String> = list_services(witness, &prefix).await?.into_iter().collect();
-    let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
-    let back = wait_for_old_leader_to_return(witness, &leader.node_id, options.patience).await;
-    if let Some(minority) = minority.filter(|_| back.is_some()) {
-        let names = list_services(leader, &prefix)
-            .await
-            .map(BTreeSet::from_iter);
-        minority.caught_up = names.is_ok_and(|names| names.is_superset(&kept));
-    }
-    let tasks_after = running_tasks(witness).await?;
-    remove_drill_services(witness, &prefix).await;
-
-    let new_leader_id = first_successful_call_after(&samples, CallKind::Read, end.gone_at, |s| {
-        s.result.as_ref().is_ok_and(|l| *l != leader.node_id)
-    });
-    let new_leader = new_leader_id
-        .and_then(|s| s.result.as_ref().ok())
-        .and_then(|id| managers.iter().find(|m| m.node_id == *id))
-        .map_or_else(String::new, |m| m.hostname.clone());
-    Ok(Report {
-        round,
-        mode: options.mode,
-        old_leader: leader.hostname.clone(),
-        new_leader,
-        new_leader_after: new_leader_id.map(|s| s.ended - end.at),
-        first_write_after: recovery_time(&samples, CallKind::Write, end),
-        first_read_after: recovery_time(&samples, CallKind::Read, end),
-        clients: clients
+        let survivors: Vec<Manager> = managers
             .iter()
-            .enumerate()
-            .map(|(number, client)| ClientReport::from_samples(number, client, &samples, end.at))
-            .collect(),
-        writes_acknowledged: acknowledged.len(),
-        writes_lost: lost,
-        tasks_watched: tasks_before.len(),
-        tasks_changed: count_changed_tasks(&tasks_before, &tasks_after),
-        back_after: back,
-        ended_at: end.at,
-        samples,
-    })
+            .filter(|m| plan.others.contains(&m.node_id))
+            .cloned()
+            .collect();
+        let witness = survivors.first().ok_or_else(|| {
+            Error::precondition("no manager would remain after the leader is taken down")
+        })?;
+        let tasks_before = running_tasks(witness).await?;
+        let prefix = format!("skep-drill-{:08x}-{number}", rand::random::<u32>());
+        Ok(Self {
+            managers,
+            options,
+            number,
+            leader,
+            term: plan.term,
+            witness: witness.clone(),
+            tasks_before,
+            load: LoadGenerator::start(&survivors, options, &prefix),
+            prefix,
+        })
+    }
+
+    /// Takes the leader down, measures the effect, and cleans up, also after an error. With
+    /// `minority`, it also observes the leader during and after a cut.
+    pub async fn run(
+        &self,
+        progress: &Progress,
+        minority: Option<&mut IsolatedLeaderReport>,
+    ) -> Result<Report> {
+        let report = self.measure(progress, minority).await;
+        if let Err(error) = self.clean_up().await {
+            tracing::warn!(%error, hint = error.hint, "cannot clean up after the drill");
+        }
+        report
+    }
+
+    /// Stops the load and removes its services. Retries until the timeout, because the swarm may be
+    /// without a leader.
+    pub async fn clean_up(&self) -> Result<()> {
+        self.load.request_stop();
+        let remove_all = async {
+            loop {
+                // Checked before the listing, because a pending write may still create a service.
+                let has_stopped = self.load.has_stopped();
+                match remove_services(&self.witness, &self.prefix).await {
+                    Ok(0) if has_stopped => return,
+                    Ok(_) => {}
+                    Err(error) => tracing::debug!(%error, "cannot remove services; retrying"),
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let removed = tokio::time::timeout(CLEANUP_TIMEOUT, remove_all).await;
+        removed.map_err(|_| self.cleanup_error(&format!("timed out after {CLEANUP_TIMEOUT:?}")))
+    }
+
+    /// Returns the error for an incomplete cleanup, with the command that completes it.
+    pub fn cleanup_error(&self, reason: &str) -> Error {
+        let message = format!("failed to remove all of the drill's services: {reason}");
+        Error::unavailable(message).hint(format!(
+            "remove them with: skep service rm $(skep service ls -q --filter name={})",
+            self.prefix
+        ))
+    }
+
+    async fn measure(
+        &self,
+        progress: &Progress,
+        mut minority: Option<&mut IsolatedLeaderReport>,
+    ) -> Result<Report> {
+        let (leader, options) = (self.leader, self.options);
+        let (witness, prefix, load) = (&self.witness, &self.prefix, &self.load);
+        progress.start_round(load.clients.clone(), load.sample_log());
+        tokio::time::sleep(options.settle).await;
+        let end = take_down_leader(leader, self.term, options).await?;
+        progress.set_leader_failure_time(end.at);
+        if let Some(minority) = &mut minority {
+            minority.reactions = probe_isolated_leader(leader, prefix).await;
+        }
+        let served =
+            wait_for_client_recovery(load, end.gone_at, &leader.node_id, options.patience).await;
+        tokio::time::sleep(options.settle).await;
+        let samples = load.stop().await;
+        served?;
+
+        let acknowledged: BTreeSet<&String> = samples
+            .iter()
+            .filter(|s| s.call == CallKind::Write)
+            .filter_map(|s| s.result.as_ref().ok())
+            .collect();
+        let kept: BTreeSet<String> = list_services(witness, prefix).await?.into_iter().collect();
+        let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
+        let back = wait_for_old_leader_to_return(witness, &leader.node_id, options.patience).await;
+        if let Some(minority) = minority.filter(|_| back.is_some()) {
+            let names = list_services(leader, prefix).await.map(BTreeSet::from_iter);
+            minority.caught_up = names.is_ok_and(|names| names.is_superset(&kept));
+        }
+        let tasks_after = running_tasks(witness).await?;
+
+        let new_leader_id =
+            first_successful_call_after(&samples, CallKind::Read, end.gone_at, |s| {
+                s.result.as_ref().is_ok_and(|l| *l != leader.node_id)
+            });
+        let new_leader = new_leader_id
+            .and_then(|s| s.result.as_ref().ok())
+            .and_then(|id| self.managers.iter().find(|m| m.node_id == *id))
+            .map_or_else(String::new, |m| m.hostname.clone());
+        Ok(Report {
+            round: self.number,
+            mode: options.mode,
+            old_leader: leader.hostname.clone(),
+            new_leader,
+            new_leader_after: new_leader_id.map(|s| s.ended - end.at),
+            first_write_after: recovery_time(&samples, CallKind::Write, end),
+            first_read_after: recovery_time(&samples, CallKind::Read, end),
+            clients: load
+                .clients
+                .iter()
+                .enumerate()
+                .map(|(number, client)| {
+                    ClientReport::from_samples(number, client, &samples, end.at)
+                })
+                .collect(),
+            writes_acknowledged: acknowledged.len(),
+            writes_lost: lost,
+            tasks_watched: self.tasks_before.len(),
+            tasks_changed: count_changed_tasks(&self.tasks_before, &tasks_after),
+            back_after: back,
+            ended_at: end.at,
+            samples,
+        })
+    }
 }
 
 /// Times of the leader's failure.
@@ -227,7 +300,7 @@ async fn wait_for_client_recovery(
             ))
             .hint("skep node ls shows which managers are reachable"));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -252,7 +325,7 @@ async fn wait_for_old_leader_to_return(
         if is_back {
             return Some(began.elapsed());
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     None
 }
@@ -310,23 +383,26 @@ async fn list_services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
     manager.list_objects(Kind::Service, filters, select).await
 }
 
-/// Removes the services that the load created.
-async fn remove_drill_services(manager: &Manager, prefix: &str) {
-    let Ok(names) = list_services(manager, prefix).await else {
-        tracing::warn!(prefix, "cannot remove the drill's services");
-        return;
+/// Removes the services whose names begin with `prefix`; returns how many there were.
+async fn remove_services(manager: &Manager, prefix: &str) -> Result<usize> {
+    let names = list_services(manager, prefix).await?;
+    let count = names.len();
+    stream::iter(names)
+        .map(Ok::<String, Error>)
+        .try_for_each_concurrent(REMOVALS_MAX, |name| remove_service(manager, name))
+        .await?;
+    Ok(count)
+}
+
+async fn remove_service(manager: &Manager, name: String) -> Result<()> {
+    let remove = WriteRequest {
+        request_id: format!("{name}-rm"),
+        verb: Some(Verb::RemoveService(RemoveService { service: name })),
+        ..WriteRequest::default()
     };
-    for name in names {
-        let mut request = tonic::Request::new(WriteRequest {
-            request_id: format!("{name}-rm"),
-            verb: Some(Verb::RemoveService(RemoveService { service: name })),
-            ..WriteRequest::default()
-        });
-        request.set_timeout(CHECK_TIMEOUT);
-        if let Err(error) = manager.control_client().write(request).await {
-            tracing::warn!(%error, "cannot remove one of the drill's services");
-        }
-    }
+    let request = with_timeout(remove, CHECK_TIMEOUT);
+    manager.control_client().write(request).await?;
+    Ok(())
 }
 
 /// Whether `addr` belongs to this host, tested by binding a socket to it.

@@ -1,11 +1,12 @@
 //! `skep drill failover`
 
+use std::pin::pin;
 use std::time::Duration;
 
 use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
-use super::{COLUMNS, connect_to_managers, print_json};
+use super::{COLUMNS, connect_to_managers, run_round};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, LeaderFailureMode, Options, Report};
 use crate::ui::Ui;
@@ -48,13 +49,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let managers = connect_to_managers(&client).await?;
     let mut reports: Vec<Report> = Vec::new();
+    // One listener for all rounds, so that a Ctrl-C between two of them is not lost.
+    let mut ctrl_c = pin!(tokio::signal::ctrl_c());
     for round in 1..=args.rounds {
         ui.status(&format!(
             "round {round} of {}: generating load on every manager; the leader will then be {}",
             args.rounds,
             options.mode.past_participle()
         ));
-        let report = drill::run(&managers, &options, round).await?;
+        let report = run_round(ui, &managers, &options, round, None, &mut ctrl_c).await?;
         if args.format == "text" {
             ui.write_text(&drill::format_round(
                 &report,
@@ -64,7 +67,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         reports.push(report);
     }
     if args.format == "json" {
-        print_json(ui, &drill::format_json(&reports))?;
+        ui.write_line(&format!("{:#}", drill::format_json(&reports)))?;
     } else if reports.len() > 1 {
         ui.write_text(&drill::format_summary(&reports))?;
     }

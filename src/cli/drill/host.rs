@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
-use super::{connect_to_managers, print_json};
+use super::connect_to_managers;
 use crate::cli::prompt::confirm;
 use crate::cli::values::parse_duration;
 use crate::drill::{HostDrill, HostReport, format_duration};
@@ -53,7 +53,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let report = drill.run(args.wait).await?;
     if args.format == "json" {
-        print_json(ui, &to_json(name, &report))?;
+        ui.write_line(&format!("{:#}", to_json(name, &report)))?;
     } else {
         ui.write_lines(format_report_lines(name, &report))?;
     }

@@ -4,19 +4,22 @@ mod failover;
 mod host;
 mod partition;
 
+use std::io;
 use std::time::Duration;
 
 use skep_client::Client;
-use skep_proto::{Error, Result};
+use skep_proto::Result;
 
-use super::{CommandResult, Session};
-use crate::drill::Manager;
+use super::{CommandError, CommandResult, Exit, Session};
+use crate::drill::{IsolatedLeaderReport, Manager, Options, Progress, Report, Round};
 use crate::ui::Ui;
 
 /// Validity period of the drill's certificate.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// Width of the chart without a terminal, columns.
 const COLUMNS: usize = 100;
+/// Exit status after Ctrl-C: the one that shells report for a process that SIGINT ended.
+const INTERRUPTED: Exit = Exit::As(130);
 
 /// A drill.
 #[derive(Debug, clap::Subcommand)]
@@ -43,8 +46,39 @@ async fn connect_to_managers(client: &Client) -> Result<Vec<Manager>> {
     Ok(Manager::connect_all(&nodes, credentials))
 }
 
-fn print_json(ui: &mut Ui, report: &serde_json::Value) -> CommandResult {
-    let text = serde_json::to_string_pretty(report)
-        .map_err(|error| Error::internal(format!("failed to print the drill report: {error}")))?;
-    Ok(ui.write_line(&text)?)
+/// Runs one round against the leader. If `ctrl_c` completes first, removes the round's services and
+/// fails; a second Ctrl-C skips that.
+async fn run_round(
+    ui: &mut Ui,
+    managers: &[Manager],
+    options: &Options,
+    number: u32,
+    minority: Option<&mut IsolatedLeaderReport>,
+    mut ctrl_c: impl Future<Output = io::Result<()>> + Unpin,
+) -> Result<Report, CommandError> {
+    let round = tokio::select! {
+        biased;
+        _ = &mut ctrl_c => return Err(CommandError::already_reported(INTERRUPTED)),
+        round = Round::start(managers, options, number) => round?,
+    };
+    let progress = Progress::default();
+    tokio::select! {
+        biased;
+        _ = &mut ctrl_c => {}
+        report = round.run(&progress, minority) => return Ok(report?),
+    }
+    let clean_up = async {
+        ui.status("interrupted: removing the drill's services; press Ctrl-C again to exit now");
+        round.clean_up().await
+    };
+    let error = tokio::select! {
+        // Listens for the second Ctrl-C before the message offers it.
+        biased;
+        _ = tokio::signal::ctrl_c() => Some(round.cleanup_error("interrupted again")),
+        removed = clean_up => removed.err(),
+    };
+    Err(CommandError {
+        exit: INTERRUPTED,
+        error,
+    })
 }

@@ -1,5 +1,6 @@
 //! `skep drill partition`
 
+use std::pin::pin;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -7,9 +8,9 @@ use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
 use super::failover::ensure_drill_passed;
-use super::{COLUMNS, connect_to_managers, print_json};
+use super::{COLUMNS, connect_to_managers, run_round};
 use crate::cli::values::parse_duration;
-use crate::drill::{self, CallOutcome, IsolatedLeaderReport, LeaderFailureMode, Options, Progress};
+use crate::drill::{self, CallOutcome, IsolatedLeaderReport, LeaderFailureMode, Options};
 use crate::ui::Ui;
 
 /// Cut the leader off from the other managers, and check both sides of the partition
@@ -35,8 +36,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let managers = connect_to_managers(&session.client().await?).await?;
     ui.status("generating load on the followers, then partitioning the leader from them");
-    let (mut minority, progress) = (IsolatedLeaderReport::default(), Progress::default());
-    let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
+    let mut minority = IsolatedLeaderReport::default();
+    let ctrl_c = pin!(tokio::signal::ctrl_c());
+    let report = run_round(ui, &managers, &options, 1, Some(&mut minority), ctrl_c).await?;
     let IsolatedLeaderReport {
         reactions,
         caught_up,
@@ -51,7 +53,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             "minority": words.collect::<Map<_, _>>(),
             "caught_up": caught_up,
         });
-        print_json(ui, &all)?;
+        ui.write_line(&format!("{all:#}"))?;
     } else {
         ui.write_text(&drill::format_round(
             &report,
