@@ -29,31 +29,21 @@ pub fn prune_unknown_fields(message: &str, object: &mut Value) {
     let Value::Object(fields) = object else {
         return;
     };
-    fields.retain(|name, _| {
-        ["apiVersion", "kind"].contains(&name.as_str())
-            || schema::find_field(message, name).is_some()
-    });
-    for (name, value) in fields {
-        let Some((Type::Message(inner), shape)) =
-            schema::find_field(message, name).map(|field| (field.of, field.shape))
-        else {
-            continue;
+    fields.retain(|name, value| {
+        let Some(field) = schema::find_field(message, name) else {
+            return ["apiVersion", "kind"].contains(&name.as_str());
         };
-        match (shape, value) {
-            (Cardinality::One, value) => prune_unknown_fields(inner, value),
-            (Cardinality::List, Value::Array(items)) => {
-                items
-                    .iter_mut()
-                    .for_each(|item| prune_unknown_fields(inner, item));
+        if let Type::Message(inner) = field.of {
+            let prune = |value: &mut Value| prune_unknown_fields(inner, value);
+            match (field.shape, value) {
+                (Cardinality::One, value) => prune(value),
+                (Cardinality::List, Value::Array(items)) => items.iter_mut().for_each(prune),
+                (Cardinality::Map, Value::Object(entries)) => entries.values_mut().for_each(prune),
+                _ => {}
             }
-            (Cardinality::Map, Value::Object(entries)) => {
-                entries
-                    .values_mut()
-                    .for_each(|entry| prune_unknown_fields(inner, entry));
-            }
-            _ => {}
         }
-    }
+        true
+    });
 }
 
 fn check_field(

@@ -7,8 +7,8 @@ use hyper::header::UPGRADE;
 use hyper::{Method, Request};
 use serde_json::{Value, json};
 
-use super::path::{ResourcePath, Route};
-use super::request::ApiRequest;
+use super::path::Route;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{ApiResult, HttpResponse, buffered_response, error_response, json_response};
 use super::router::Router;
 use super::{exec, forward, list, logs, names, ports, review, view, watch, write};
@@ -33,20 +33,20 @@ impl Router {
             .then(|| hyper::upgrade::on(&mut request));
         let call = ApiRequest::read(request).await?;
         let page = Route::parse(&call.path).ok_or_else(StatusError::path_not_found)?;
-        if let Route::Object(place) = page {
-            return match (&call.method, place.part.as_str()) {
-                (&Method::POST, "") if place.kind.kind == review::KIND => {
+        if let Route::Object(about, subresource) = page {
+            return match (&call.method, subresource.as_str()) {
+                (&Method::POST, "") if about.kind.kind == review::KIND => {
                     review::handle_access_review(self.client(), &call).await
                 }
-                (_, "exec" | "attach") => {
-                    exec::handle_exec_or_attach(self, &call, &place, upgrade).await
+                (_, verb @ ("exec" | "attach")) => {
+                    exec::handle_exec_or_attach(self, &call, &about, verb, upgrade).await
                 }
                 (_, "portforward") => {
-                    forward::handle_port_forward(self, &call, &place, upgrade).await
+                    forward::handle_port_forward(self, &call, &about, upgrade).await
                 }
-                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &place).await,
-                (&Method::GET, "") => self.handle_read_request(&call, &place).await,
-                _ => self.handle_write_request(call, place).await,
+                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &about).await,
+                (&Method::GET, "") => self.handle_read_request(&call, &about).await,
+                _ => self.handle_write_request(call, about, subresource).await,
             };
         }
         if call.method != Method::GET {
@@ -62,11 +62,12 @@ impl Router {
     async fn handle_write_request(
         self: &Arc<Self>,
         call: ApiRequest,
-        place: ResourcePath,
+        about: RequestTarget,
+        subresource: String,
     ) -> ApiResult {
         let router = self.clone();
-        let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
-        work.await.unwrap_or_else(|error| {
+        let work = async move { write::handle_write(&router, &call, about, &subresource).await };
+        tokio::spawn(work).await.unwrap_or_else(|error| {
             let message = format!("the write was interrupted: {error}");
             Err(StatusError::new(500, "InternalError", message))
         })
@@ -75,23 +76,23 @@ impl Router {
     async fn handle_read_request(
         self: &Arc<Self>,
         call: &ApiRequest,
-        place: &ResourcePath,
+        about: &RequestTarget,
     ) -> ApiResult {
-        if !place.kind.verbs.contains(&"get") {
+        if !about.kind.verbs.contains(&"get") {
             return Err(StatusError::method_not_allowed(
                 "this resource only supports the create verb",
             ));
         }
-        if place.name.is_empty() && call.bool_param("watch") {
-            return watch::start_watch(self, call, place).await;
+        if about.name.is_empty() && call.bool_param("watch") {
+            return watch::start_watch(self, call, about).await;
         }
-        let (kind, space) = (place.kind.kind, place.space.as_str());
-        if place.name.is_empty() {
-            return list::handle_list(self, call, place).await;
+        let (kind, space) = (about.kind.kind, about.space.as_str());
+        if about.name.is_empty() {
+            return list::handle_list(self, call, about).await;
         }
-        let state = self.read_state(&place.target()).await?;
-        let found = view::find_object(kind, &state, space, &place.name);
-        let mut object = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
+        let state = self.read_state(about).await?;
+        let found = view::find_object(kind, &state, space, &about.name);
+        let mut object = found.ok_or_else(|| about.not_found_error())?;
         ports::add_image_ports(self, call, &mut object).await;
         if call.wants_table() {
             object = list::to_table(call, kind, &[object], true);
@@ -111,7 +112,7 @@ fn serve_document(page: Route) -> ApiResult {
         Route::OpenApiV2 => return Ok(buffered_response(200, openapi::V2_TYPE, openapi::V2)),
         Route::Health => return Ok(buffered_response(200, "text/plain", "ok")),
         Route::Version => Some(version_info()),
-        Route::Object(_) => None,
+        Route::Object(..) => None,
     };
     let document = document.ok_or_else(StatusError::path_not_found)?;
     Ok(json_response(200, &document))

@@ -6,18 +6,16 @@ mod legacy;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
+use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AttachStreams, ExecCommand, TerminalSize};
 use skep_proto::{Error, Result};
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
-use tokio::sync::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, split};
 
-use super::path::ResourcePath;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{ApiResult, to_api_error};
 use super::router::Router;
-use super::spdy::{Session, disconnect_error};
+use super::spdy::{FrameWriter, Session, closed_error, disconnect_error};
 use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
 use crate::failure::StatusError;
@@ -45,7 +43,8 @@ const BUFFER_BYTES: usize = 16 << 10;
 pub(super) async fn handle_exec_or_attach(
     router: &Router,
     call: &ApiRequest,
-    place: &ResourcePath,
+    about: &RequestTarget,
+    subresource: &str,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
@@ -53,15 +52,14 @@ pub(super) async fn handle_exec_or_attach(
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(&place.target()).await?;
-    let found = view::pod_named(&state, &place.space, &place.name);
-    let (workload, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
+    let state = router.read_state(about).await?;
+    let (workload, task) = view::find_pod(&state, about)?;
     let container = call.query_param("container");
-    let id = view::container_of(&workload, task, container).ok_or_else(|| {
-        let pod = &place.name;
+    let id = view::container_reference(&workload, task, container).ok_or_else(|| {
+        let pod = &about.name;
         StatusError::bad_request(format!("container {container} is not valid for pod {pod}"))
     })?;
-    let what = match place.part.as_str() {
+    let what = match subresource {
         "attach" => What::Attach(AttachStreams {
             stdin: call.bool_param("stdin"),
         }),
@@ -87,19 +85,19 @@ pub(super) async fn handle_exec_or_attach(
                 let session = Session::new(stream, false);
                 return legacy::serve_session(session, count, client, id, what).await;
             }
-            let (mut from, to) = split(stream);
-            let to = Mutex::new(to);
-            let status = match client.open_container_stream(&id, what).await {
-                Ok(line) => relay_streams(line, &mut from, &to).await,
+            let (from, to) = split(stream);
+            let to = FrameWriter::new(to, false);
+            let code = match client.open_container_stream(&id, what).await {
+                Ok(line) => tokio::select! {
+                    code = relay_output(line.from, &to) => code,
+                    ended = relay_input(&line.to, from, &to) => ended.and(Err(closed_error())),
+                },
                 Err(error) => Err(error),
             };
-            let status = exit_status(status);
-            send_frame(
-                &to,
-                &socket::channel_frame(STATUS, status.to_string().as_bytes()),
-            )
-            .await?;
-            send_frame(&to, &socket::close_frame()).await
+            let status = exit_status(code).to_string();
+            let frame = socket::channel_frame(STATUS, status.as_bytes());
+            to.write(&frame).await?;
+            to.write(&socket::close_frame()).await
         };
         if let Err(error) = talk.await {
             tracing::debug!(%error, "exec or attach stream failed");
@@ -129,67 +127,38 @@ fn exit_status(code: Result<i32>) -> Value {
     }
 }
 
-async fn send_frame(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
-    let mut to = to.lock().await;
-    to.write_all(frame).await.map_err(disconnect_error)?;
-    to.flush().await.map_err(disconnect_error)
-}
-
-/// Carries both directions until the command or the client ends. Returns the exit code.
-async fn relay_streams(
-    line: ContainerStream,
-    from: &mut (impl AsyncReadExt + Unpin),
-    to: &Mutex<impl AsyncWrite + Unpin>,
-) -> Result<i32> {
-    tokio::select! {
-        code = relay_output(line.from, to) => code,
-        error = relay_input(&line.to, from, to) => Err(error),
-    }
-}
-
-async fn relay_output(
-    mut listener: ContainerReceiver,
-    to: &Mutex<impl AsyncWrite + Unpin>,
-) -> Result<i32> {
+/// Sends the command's output to the client. Returns its exit code.
+async fn relay_output(mut listener: ContainerReceiver, to: &FrameWriter) -> Result<i32> {
     loop {
         match listener.next().await? {
             ContainerMessage::Data(data) => {
                 let channel = if data.stderr { STDERR } else { STDOUT };
-                send_frame(to, &socket::channel_frame(channel, &data.data)).await?;
+                let frame = socket::channel_frame(channel, &data.data);
+                to.write(&frame).await?;
             }
             ContainerMessage::End(code) => return Ok(code),
         }
     }
 }
 
-/// Reads the client's messages; returns why they ended.
+/// Handles the client's messages until it closes the connection.
 async fn relay_input(
     speaker: &ContainerSender,
-    from: &mut (impl AsyncReadExt + Unpin),
-    to: &Mutex<impl AsyncWrite + Unpin>,
-) -> Error {
+    mut from: impl AsyncRead + Unpin,
+    to: &FrameWriter,
+) -> Result<()> {
     let mut reader = MessageReader::default();
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
-        let read = match from.read(&mut buffer).await {
-            Ok(0) => return Error::unavailable("the client closed its connection"),
-            Ok(read) => read,
-            Err(error) => return disconnect_error(error),
-        };
-        reader.feed(buffer.get(..read).unwrap_or_default());
-        loop {
-            let heard = match reader.next_message() {
-                Ok(None) => break,
-                Ok(Some(Message::Close)) => {
-                    return Error::unavailable("the client closed its connection");
-                }
-                Ok(Some(Message::Ping(data))) => send_frame(to, &socket::pong_frame(&data)).await,
-                Ok(Some(Message::Data(data))) => handle_message(speaker, &data).await,
-                Err(malformed) => return Error::invalid("message", malformed.to_string()),
-            };
-            if let Err(error) = heard {
-                return error;
-            }
+        let message = reader.next_message();
+        match message.map_err(|malformed| Error::invalid("message", malformed.to_string()))? {
+            Some(Message::Close) => return Ok(()),
+            Some(Message::Ping(data)) => to.write(&socket::pong_frame(&data)).await?,
+            Some(Message::Data(data)) => handle_message(speaker, &data).await?,
+            None => match from.read(&mut buffer).await.map_err(disconnect_error)? {
+                0 => return Ok(()),
+                length => reader.feed(buffer.get(..length).unwrap_or_default()),
+            },
         }
     }
 }

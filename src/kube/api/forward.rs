@@ -15,8 +15,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 use tokio::task::JoinSet;
 
-use super::path::ResourcePath;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{ApiResult, to_api_error};
 use super::router::Router;
 use super::spdy::{Session, Stream};
@@ -34,7 +33,7 @@ const PROTOCOLS: &[Protocol] = &[
 pub(super) async fn handle_port_forward(
     router: &Router,
     call: &ApiRequest,
-    place: &ResourcePath,
+    about: &RequestTarget,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
@@ -42,9 +41,8 @@ pub(super) async fn handle_port_forward(
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(&place.target()).await?;
-    let found = view::pod_named(&state, &place.space, &place.name);
-    let (_, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
+    let state = router.read_state(about).await?;
+    let (_, task) = view::find_pod(&state, about)?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
     let allowed = client.check_container_access(&task, What::Port(ReachPort::default()));

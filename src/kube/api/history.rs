@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use skep_proto::v1::update_status::State as Update;
-use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
+use skep_proto::v1::{Service, UpdateStatus};
 
 use super::stored::ObjectRecord;
+use super::template::copy_images_from_task;
 use super::workload::{REVISION, Workload, get_pod_template};
 use crate::json::{items_at, value_at};
 use crate::patch;
@@ -264,14 +265,10 @@ fn automatic_rollback_status(service: &Service) -> Option<&UpdateStatus> {
     (is_rollback && !update.first_failure.is_empty()).then_some(update)
 }
 
-/// Returns all known revisions of a workload, also the one that was rolled back. `follow` is that of
-/// [`failed_revision`].
-pub(super) fn all_revisions(
-    now: &Workload<'_>,
-    follow: impl FnOnce(&mut Value, &TaskSpec),
-) -> Vec<Revision> {
+/// Returns all known revisions of a workload, also the one that was rolled back.
+pub(super) fn all_revisions(now: &Workload<'_>) -> Vec<Revision> {
     let mut all = service_revisions(now.service);
-    if let Some(failed) = failed_revision(now, follow) {
+    if let Some(failed) = failed_revision(now) {
         // An earlier revision that somebody went back to is the newest, as if it had not failed.
         all.retain(|revision| revision.version != failed.version);
         all.push(failed);
@@ -282,11 +279,8 @@ pub(super) fn all_revisions(
 /// Returns the revision that failed and was rolled back, as the newest one. `kubectl rollout undo` goes
 /// to the one before the newest: that is then the present one, not an even older one.
 ///
-/// Its object is gone with the rollback. `follow` sets in a template what a task spec tells of it.
-fn failed_revision(
-    now: &Workload<'_>,
-    follow: impl FnOnce(&mut Value, &TaskSpec),
-) -> Option<Revision> {
+/// Its object is gone with the rollback. Only its images are known, from the service's task spec.
+fn failed_revision(now: &Workload<'_>) -> Option<Revision> {
     let service = now.service;
     let update = rolled_back_update_status(now)?;
     let others = service.templates.iter();
@@ -295,7 +289,7 @@ fn failed_revision(
     let mut state = revision_snapshot(&now.record.object);
     let task = tried.and_then(|template| template.task.as_ref());
     if let (Some(template), Some(task)) = (state.get_mut("template"), task) {
-        follow(template, task);
+        copy_images_from_task(template, task);
     }
     let why = json!({ CAUSE: format!("rolled back: {}", update.first_failure) });
     let noted = json!({"annotations": why, "template": {"metadata": {"annotations": why}}});
@@ -324,7 +318,7 @@ fn earlier_revisions(service: &Service) -> Vec<Revision> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{ContainerSpec, ServiceSpec, Template};
+    use skep_proto::v1::{ContainerSpec, ServiceSpec, TaskSpec, Template};
 
     use super::super::stored::OBJECT;
     use super::*;
@@ -444,13 +438,7 @@ mod tests {
             task: Some(task("web:bad")),
             ..Template::default()
         }];
-        let failed = |service: &Service| {
-            let set = |template: &mut Value, task: &TaskSpec| {
-                let image = &task.container.as_ref().unwrap().image;
-                template["spec"]["containers"][0]["image"] = json!(image);
-            };
-            failed_revision(&Workload::from_service(service), set)
-        };
+        let failed = |service: &Service| failed_revision(&Workload::from_service(service));
         assert_eq!(failed(&service), None);
         service.update_status = Some(UpdateStatus {
             state: Update::RollbackCompleted.into(),
@@ -499,7 +487,7 @@ mod tests {
             first_failure: "web.1 is failed".to_owned(),
             ..UpdateStatus::default()
         });
-        let all = all_revisions(&Workload::from_service(&service), |_, _| {});
+        let all = all_revisions(&Workload::from_service(&service));
         let all: Vec<(u64, u64)> = all.iter().map(|r| (r.number, r.version)).collect();
         assert_eq!(all, [(2, 57), (3, 64), (4, 50)]);
     }

@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 use skep_client::Client;
 use skep_proto::Result;
 
-use super::path::ResourcePath;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, to_api_error, to_object_api_error};
 use super::router::Router;
 use super::state::SwarmObjects;
@@ -79,11 +78,11 @@ impl Page {
 pub(super) async fn handle_list(
     router: &Router,
     call: &ApiRequest,
-    place: &ResourcePath,
+    about: &RequestTarget,
 ) -> ApiResult {
-    let selected = ListQuery::from_request(call, place)?;
-    let mut page = Page::from_request(call, place.kind)?;
-    let (recent, limits) = (router.list_cache(), router.limits());
+    let selected = ListQuery::from_request(call, about)?;
+    let mut page = Page::from_request(call, about.kind)?;
+    let (recent, limits) = (&router.list_cache, &router.limits);
     if let Some((version, ..)) = page.after
         && let Some(first) = recent.cached_state(&selected.key, version)
     {
@@ -94,14 +93,13 @@ pub(super) async fn handle_list(
         let body = limits.run_list_request(made).await?;
         return response::list_response(call, body, router.new_reservation(&limits.unsent));
     }
-    // Also for the next page of a list that is forgotten: what has been there all the time is in it.
-    let about = place.target();
-    // Before the turn, because it fails without a quorum.
+    // If the first page is no longer cached, later ones come from a fresh read, which has every object that
+    // existed throughout. The version is read before queueing, because that fails without a quorum.
     let version = router.client().state_version().await;
-    let version = version.map_err(|e| to_object_api_error(e, &about))?.version;
+    let version = version.map_err(|e| to_object_api_error(e, about))?.version;
     let made = async {
         let state = selected.read_state(version, router.client()).await;
-        let state = state.map_err(|e| to_object_api_error(e, &about))?;
+        let state = state.map_err(|e| to_object_api_error(e, about))?;
         if page.limit.is_some() && cacheable_size(&state).is_none() {
             // Everything would be read again for each page.
             page.limit = None;
@@ -115,22 +113,22 @@ pub(super) async fn handle_list(
 }
 
 impl ListQuery {
-    /// Parses the conditions of a request for the objects at `place`.
-    pub fn from_request(call: &ApiRequest, place: &ResourcePath) -> Result<Self, StatusError> {
+    /// Parses the selectors of a request for a collection.
+    pub fn from_request(call: &ApiRequest, about: &RequestTarget) -> Result<Self, StatusError> {
         let labels = call.query_param("labelSelector");
         let fields = call.query_param("fieldSelector");
         let key = format!("{}\n{labels}\n{fields}", call.path);
         let labels = LabelSelector::parse(labels).map_err(StatusError::bad_request)?;
         let fields = FieldSelector::parse(fields).map_err(StatusError::bad_request)?;
-        if let Some(path) = fields.first_unknown_field(place.kind.kind) {
+        if let Some(path) = fields.first_unknown_field(about.kind.kind) {
             return Err(StatusError::bad_request(format!(
                 "field label not supported: {path}"
             )));
         }
         Ok(Self {
             key,
-            kind: place.kind,
-            space: place.space.clone(),
+            kind: about.kind,
+            space: about.space.clone(),
             labels,
             fields,
         })
@@ -146,14 +144,8 @@ impl ListQuery {
     /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
     /// has reached.
     pub async fn read_state(&self, version: u64, client: &Client) -> Result<SwarmObjects> {
-        SwarmObjects::read_at_min_version(
-            version,
-            client,
-            self.kind.kind,
-            &self.space,
-            self.name_filter(),
-        )
-        .await
+        let (kind, name) = (self.kind.kind, self.name_filter());
+        SwarmObjects::read_at_min_version(version, client, kind, &self.space, name).await
     }
 
     /// Passes the selected objects after one of them on, until `take` has enough.

@@ -7,8 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogsRequest, LogsResponse, Task};
 
-use super::path::ResourcePath;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, to_object_api_error};
 use super::router::Router;
 use super::view;
@@ -20,25 +19,23 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub(super) async fn handle_pod_log(
     router: &Router,
     call: &ApiRequest,
-    place: &ResourcePath,
+    about: &RequestTarget,
 ) -> ApiResult {
-    let about = place.target();
-    let state = router.read_state(&about).await?;
-    let found = view::pod_named(&state, &place.space, &place.name);
-    let (workload, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
+    let state = router.read_state(about).await?;
+    let (workload, task) = view::find_pod(&state, about)?;
     let wanted = call.query_param("container");
     let task = if call.bool_param("previous") {
         previous_task(workload.tasks(&state), task).ok_or_else(|| {
             StatusError::bad_request(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
-                place.name
+                about.name
             ))
         })?
     } else {
         task
     };
-    let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
-        let pod = &place.name;
+    let reference = view::container_reference(&workload, task, wanted).ok_or_else(|| {
+        let pod = &about.name;
         StatusError::bad_request(format!("container {wanted} is not valid for pod {pod}"))
     })?;
     let request = LogsRequest {
@@ -51,7 +48,7 @@ pub(super) async fn handle_pod_log(
         ..LogsRequest::default()
     };
     let lines = router.client().logs(request).await;
-    let lines = lines.map_err(|e| to_object_api_error(e, &about))?;
+    let lines = lines.map_err(|e| to_object_api_error(e, about))?;
     let printer = LogFormatter {
         has_times: call.bool_param("timestamps"),
         left: call.integer_param("limitBytes")?,

@@ -1,7 +1,7 @@
 //! Paths of Kubernetes' API.
 
 use super::request::RequestTarget;
-use crate::kinds::{self, Kind};
+use crate::kinds;
 
 /// First path segments that Docker's API does not have.
 const OWN: &[&str] = &["api", "apis", "openapi", "healthz", "livez", "readyz"];
@@ -19,29 +19,6 @@ pub fn is_kube_request(path: &str, agent: &[u8]) -> bool {
     OWN.contains(&first)
 }
 
-/// Resource that a path names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ResourcePath {
-    pub kind: &'static Kind,
-    /// Empty: all namespaces, or a kind without namespaces.
-    pub space: String,
-    /// Empty: the whole collection.
-    pub name: String,
-    /// Subresource such as `scale`; empty: the object itself.
-    pub part: String,
-}
-
-impl ResourcePath {
-    /// Returns the object or the collection, without the subresource.
-    pub fn target(&self) -> RequestTarget {
-        RequestTarget {
-            kind: self.kind,
-            space: self.space.clone(),
-            name: self.name.clone(),
-        }
-    }
-}
-
 /// Document or resource that a path names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Route {
@@ -54,7 +31,8 @@ pub(super) enum Route {
     OpenApi(String),
     Version,
     Health,
-    Object(ResourcePath),
+    /// An object or a collection, and a subresource such as `scale`, which is empty for the object itself.
+    Object(RequestTarget, String),
 }
 
 impl Route {
@@ -79,16 +57,14 @@ impl Route {
             ["api", version] => Self::Resources(String::new(), (*version).to_owned()),
             ["apis", group] => Self::Group((*group).to_owned()),
             ["apis", group, version] => Self::Resources((*group).into(), (*version).into()),
-            ["api", version, rest @ ..] => Self::Object(parse_resource_path("", version, rest)?),
-            ["apis", group, version, rest @ ..] => {
-                Self::Object(parse_resource_path(group, version, rest)?)
-            }
+            ["api", version, rest @ ..] => parse_resource_path("", version, rest)?,
+            ["apis", group, version, rest @ ..] => parse_resource_path(group, version, rest)?,
             _ => return None,
         })
     }
 }
 
-fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
+fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<Route> {
     let (space, parts) = match parts {
         ["namespaces", space, rest @ ..] if !rest.is_empty() => (*space, rest),
         parts => ("", parts),
@@ -107,12 +83,9 @@ fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<Res
     } else {
         space.is_empty()
     };
-    (has_part && is_sound).then(|| ResourcePath {
-        kind,
-        space: space.to_owned(),
-        name: name.to_owned(),
-        part: part.to_owned(),
-    })
+    let (space, name) = (space.to_owned(), name.to_owned());
+    let target = RequestTarget { kind, space, name };
+    (has_part && is_sound).then(|| Route::Object(target, part.to_owned()))
 }
 
 #[cfg(test)]
@@ -140,7 +113,7 @@ mod tests {
     #[test]
     fn paths_name_a_resource_object_or_subresource() {
         let place = |path: &str| match Route::parse(path) {
-            Some(Route::Object(p)) => Some((p.kind.kind, p.space, p.name, p.part)),
+            Some(Route::Object(p, part)) => Some((p.kind.kind, p.space, p.name, part)),
             _ => None,
         };
         let some = |kind, space: &str, name: &str, part: &str| {

@@ -44,8 +44,7 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
     if container.get("ports").is_some() {
         return;
     }
-    let found = local_image_ports(router, str_at(container, "/image")).await;
-    let found = match found {
+    let found = match local_image_ports(router, str_at(container, "/image")).await {
         None => task_image_ports(router, &id, call.kubectl_command() == EXPOSE).await,
         found => found,
     };
@@ -59,10 +58,7 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
 async fn local_image_ports(router: &Router, image: &str) -> Option<Vec<Value>> {
     let image = utf8_percent_encode(image, IN_PATHS);
     let target = format!("/images/{image}/json");
-    let response = router
-        .engine()
-        .send_without_body(Method::GET, &target)
-        .await;
+    let response = router.engine.send_without_body(Method::GET, &target).await;
     let response = response.ok()?;
     if response.status() != StatusCode::OK {
         return None;

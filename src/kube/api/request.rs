@@ -25,11 +25,13 @@ const ALIASED_MAX: usize = 20_000;
 const REFUSED_BYTES_MAX: usize = 16 << 20;
 const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Object that a request is about, for its errors.
-#[derive(Debug, Clone)]
+/// Object or collection that a request is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RequestTarget {
     pub kind: &'static Kind,
+    /// Empty: all namespaces, or a kind without namespaces.
     pub space: String,
+    /// Empty: the whole collection.
     pub name: String,
 }
 
@@ -265,17 +267,15 @@ async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Stat
                     return Ok(false);
                 }
             }
-            Ok(true)
+            Ok::<_, StatusError>(true)
         };
-        match timeout(BODY_TIMEOUT, read).await {
-            Ok(Ok(true)) => return Ok(bytes),
-            Ok(Ok(false)) => {}
-            Ok(Err(failure)) => return Err(failure),
-            Err(_) => {
-                let message =
-                    format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
-                return Err(StatusError::new(504, "Timeout", message));
-            }
+        let is_complete = timeout(BODY_TIMEOUT, read).await.map_err(|_| {
+            let message =
+                format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
+            StatusError::new(504, "Timeout", message)
+        })??;
+        if is_complete {
+            return Ok(bytes);
         }
     }
     if !is_awaited {
@@ -286,14 +286,12 @@ async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Stat
 
 /// Reads the beginning of a refused body while its client is answered.
 async fn discard_body(mut body: Incoming) {
-    let mut left = REFUSED_BYTES_MAX;
+    let mut length = 0;
     let read = async {
-        while let Some(Ok(frame)) = body.frame().await {
-            let length = frame.data_ref().map_or(0, |data| data.len());
-            match left.checked_sub(length) {
-                Some(rest) => left = rest,
-                None => return,
-            }
+        while length <= REFUSED_BYTES_MAX
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            length += frame.data_ref().map_or(0, |data| data.len());
         }
     };
     // Whoever still sends then loses the connection.

@@ -21,9 +21,9 @@ const AUDIT_NAME: &str = "kubernetes";
 /// Kubernetes' API on top of this host's daemon.
 pub struct Router {
     client: Arc<Client>,
-    engine: Engine,
-    recent: ListCache,
-    limits: Arc<Limits>,
+    pub(super) engine: Engine,
+    pub(super) list_cache: ListCache,
+    pub(super) limits: Arc<Limits>,
     /// Identifies the client among those that share the limits.
     identity: String,
 }
@@ -35,7 +35,7 @@ impl Router {
         Arc::new(Self {
             client,
             engine,
-            recent: ListCache::default(),
+            list_cache: ListCache::default(),
             limits: Arc::default(),
             identity: String::new(),
         })
@@ -47,7 +47,7 @@ impl Router {
         Arc::new(Self {
             client,
             engine,
-            recent: self.recent.for_client(identity.clone()),
+            list_cache: self.list_cache.for_client(identity.clone()),
             limits: self.limits.clone(),
             identity,
         })
@@ -89,18 +89,6 @@ impl Router {
         Box::pin(read)
             .await
             .map_err(|e| to_object_api_error(e, about))
-    }
-
-    pub(super) fn engine(&self) -> &Engine {
-        &self.engine
-    }
-
-    pub(super) fn list_cache(&self) -> &ListCache {
-        &self.recent
-    }
-
-    pub(super) fn limits(&self) -> &Arc<Limits> {
-        &self.limits
     }
 
     /// Returns the client's part of one of the limits, which is empty at first.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Bytes;
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -26,13 +26,20 @@ const QUIET: Duration = Duration::from_mins(2);
 const PING: u32 = 2;
 
 /// Sending half of a connection, which all its streams share.
-struct FrameWriter {
+pub(super) struct FrameWriter {
     to: Mutex<Box<dyn AsyncWrite + Send + Unpin>>,
     /// Whether the frames are sent in WebSocket messages.
     is_tunnel: bool,
 }
 
 impl FrameWriter {
+    pub fn new(to: impl AsyncWrite + Send + Unpin + 'static, is_tunnel: bool) -> Self {
+        Self {
+            to: Mutex::new(Box::new(to)),
+            is_tunnel,
+        }
+    }
+
     async fn send(&self, frames: &[u8]) -> Result<()> {
         if self.is_tunnel {
             self.write(&socket::binary_frame(frames)).await
@@ -41,11 +48,16 @@ impl FrameWriter {
         }
     }
 
-    async fn write(&self, bytes: &[u8]) -> Result<()> {
+    /// Writes bytes as they are, also to a tunnel.
+    pub async fn write(&self, bytes: &[u8]) -> Result<()> {
         let mut to = self.to.lock().await;
         to.write_all(bytes).await.map_err(disconnect_error)?;
         to.flush().await.map_err(disconnect_error)
     }
+}
+
+pub(super) fn closed_error() -> Error {
+    Error::unavailable("the client closed its connection")
 }
 
 pub(super) fn disconnect_error(error: std::io::Error) -> Error {
@@ -122,10 +134,7 @@ impl Session {
             messages: is_tunnel.then(MessageReader::default),
             connection: Connection::default(),
             streams: BTreeMap::new(),
-            outlet: Arc::new(FrameWriter {
-                to: Mutex::new(Box::new(to)),
-                is_tunnel,
-            }),
+            outlet: Arc::new(FrameWriter::new(to, is_tunnel)),
         }
     }
 
@@ -167,7 +176,7 @@ impl Session {
         loop {
             match self.next_stream().await {
                 Ok(Some(_)) => {}
-                Ok(None) => return Error::unavailable("the client closed its connection"),
+                Ok(None) => return closed_error(),
                 Err(error) => return error,
             }
         }
@@ -226,7 +235,7 @@ impl Session {
             match tokio::time::timeout(QUIET, self.from.read(&mut self.buffer)).await {
                 Ok(read) => break read.map_err(disconnect_error)?,
                 Err(_) if is_asked => {
-                    return Err(Error::new(Code::Timeout, "the client is not responding"));
+                    return Err(Error::timeout("the client is not responding"));
                 }
                 Err(_) => {
                     is_asked = true;

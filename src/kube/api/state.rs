@@ -161,7 +161,8 @@ impl SwarmObjects {
             state.nodes = nodes.map(|node| (NodeId::from(node.id()), node)).collect();
         }
         if needs(RequiredData::Volumes) {
-            state.volumes = VolumeIndex::read(client, &state.nodes).await?;
+            let records = client.volume_records().await?.into_iter();
+            state.volumes = VolumeIndex::new(records, &state.nodes);
         }
         if needs(RequiredData::Networks) {
             let networks = client.networks(Vec::new()).await?;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use skep_proto::image::tracked_tag;
-use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, Resources, TaskSpec};
+use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, TaskSpec};
 
 use crate::json::{null_if_empty, object_without_nulls, set_field};
 use crate::str_at;
@@ -67,11 +67,9 @@ fn container_object(
     let env: Vec<Value> = env.collect();
     let resources = resources.unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
-    let limits = resource_quantities(&Resources {
-        nano_cpus: limits.nano_cpus,
-        memory_bytes: limits.memory_bytes,
-    });
-    let requests = resource_quantities(&resources.reservations.unwrap_or_default());
+    let limits = resource_quantities(limits.nano_cpus, limits.memory_bytes);
+    let requests = resources.reservations.unwrap_or_default();
+    let requests = resource_quantities(requests.nano_cpus, requests.memory_bytes);
     let resources = object_without_nulls([("limits", limits), ("requests", requests)]);
     // Without a tag beside it, the digest may be what its author chose.
     let image = match tracked_tag(container) {
@@ -93,8 +91,7 @@ fn container_object(
 }
 
 /// Returns amounts of CPU and memory; null if there are none.
-pub(super) fn resource_quantities(resources: &Resources) -> Value {
-    let (cpus, bytes) = (resources.nano_cpus, resources.memory_bytes);
+fn resource_quantities(cpus: i64, bytes: i64) -> Value {
     null_if_empty(object_without_nulls([
         ("cpu", json!((cpus > 0).then(|| format_cpu(cpus)))),
         ("memory", json!((bytes > 0).then(|| bytes.to_string()))),

@@ -3,7 +3,7 @@
 //! what it knows.
 //!
 //! There is no queue: the list is read again when the client has taken the last events. `connection`
-//! ends the watch of a client that takes nothing. `room` limits what all watches together remember and read.
+//! ends the watch of a client that takes nothing. `limits` bounds what all watches together remember and read.
 
 mod last_state;
 
@@ -22,12 +22,11 @@ use super::limits::{Reservation, too_many_requests};
 use super::list::{
     ListQuery, ListSnapshot, ObjectFingerprint, build_snapshot, estimate_snapshot_size, to_table,
 };
-use super::path::ResourcePath;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, to_api_error};
 use super::router::Router;
 use super::state::backing_swarm_kinds;
-use super::workload::Workload;
+use super::view::next_pod_available_time;
 use crate::failure::StatusError;
 use crate::json::{object_key, set_field};
 use crate::str_at;
@@ -76,24 +75,24 @@ struct Watch {
 pub(super) async fn start_watch(
     router: &Arc<Router>,
     call: &ApiRequest,
-    place: &ResourcePath,
+    about: &RequestTarget,
 ) -> ApiResult {
-    let limits = router.limits();
+    let limits = &router.limits;
     let mut own = router.new_reservation(&limits.watches);
     if !own.try_resize(1) {
         let why = "too many watches are open on this host or for this client";
         return Err(too_many_requests(why));
     }
-    let selected = ListQuery::from_request(call, place)?;
+    let selected = ListQuery::from_request(call, about)?;
     let is_initial = call.bool_param("sendInitialEvents");
     let known = match (is_initial, call.query_param("resourceVersion")) {
         (true, _) | (_, "" | "0") => Arc::default(),
         (_, text) => {
             let version = text.parse().map_err(|_| {
                 let why = format!("Invalid value: {text:?}");
-                StatusError::invalid(place.kind, "", "resourceVersion", &why)
+                StatusError::invalid(about.kind, "", "resourceVersion", &why)
             })?;
-            match router.list_cache().cached_snapshot(&selected.key, version) {
+            match router.list_cache.cached_snapshot(&selected.key, version) {
                 Some(known) => known,
                 // As an event, after which clients list again.
                 None => {
@@ -176,7 +175,7 @@ impl Watch {
                 self.next_change = Some(Instant::now() + POLL);
                 continue;
             }
-            let limits = self.router.limits().clone();
+            let limits = self.router.limits.clone();
             let Ok(turn) = timeout_at(self.end, limits.acquire_read_permit()).await else {
                 return Ok(None);
             };
@@ -201,11 +200,10 @@ impl Watch {
         let began = Instant::now();
         let client = self.router.client();
         let state = self.selected.read_state(version, client).await?;
-        self.next_change =
-            Workload::next_status_change_at(self.selected.kind.kind, &state).map(|at_ns| {
-                let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
-                Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
-            });
+        self.next_change = next_pod_available_time(self.selected.kind.kind, &state).map(|at_ns| {
+            let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
+            Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
+        });
         let items = self.selected.matching_objects(&state);
         let now = build_snapshot(&items);
         if !self.room.try_resize(estimate_snapshot_size(&now)) {
@@ -256,7 +254,7 @@ impl Watch {
             let mark = json!({"kind": kind.kind, "apiVersion": api, "metadata": metadata});
             out.extend_from_slice(&encode_event("BOOKMARK", &mark));
             let known = self.known.clone();
-            let recent = self.router.list_cache();
+            let recent = &self.router.list_cache;
             recent.cache_snapshot(&self.selected.key, state.version, known);
         }
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);

@@ -8,7 +8,7 @@ use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
 use super::state::SwarmObjects;
 use super::stored::ObjectRecord;
 use super::{names, template};
-use crate::json::{null_if_empty, object_without_nulls, value_at};
+use crate::json::{items_at, null_if_empty, object_without_nulls, value_at};
 use crate::str_at;
 
 /// Annotation with the number of a Deployment's template.
@@ -85,6 +85,17 @@ pub(super) fn is_paused(object: &Value) -> bool {
 /// Returns the pod template of an object; a Pod is its own.
 pub(super) fn get_pod_template(object: &Value) -> &Value {
     value_at(object, pod_template_pointer(str_at(object, "/kind")))
+}
+
+/// Iterates over the containers of a pod template with their names in the task: the main one, whose name
+/// is empty there, comes first.
+pub(super) fn named_containers(template: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let all =
+        items_at(template, "/spec/containers").chain(items_at(template, "/spec/initContainers"));
+    all.enumerate().map(|(index, container)| match index {
+        0 => ("", container),
+        _ => (str_at(container, "/name"), container),
+    })
 }
 
 /// Returns where objects of a kind have their pod template.

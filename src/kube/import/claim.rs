@@ -238,15 +238,13 @@ impl ClaimBindings {
 
     /// Returns another owner that has a volume of this source.
     pub fn conflicting_owner(&self, owner: &VolumeOwner, source: &str) -> Option<&VolumeOwner> {
+        use VolumeNameSuffix::{EachPod, Number, Plain};
         let (stem, end) = split_suffix(source);
         let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
         let overlapping = match end {
-            VolumeNameSuffix::Plain => vec![between(end, end)],
-            VolumeNameSuffix::Number(_) => vec![
-                between(end, end),
-                between(VolumeNameSuffix::EachPod, VolumeNameSuffix::EachPod),
-            ],
-            VolumeNameSuffix::EachPod => vec![between(VolumeNameSuffix::Number(0), end)],
+            Plain => vec![between(end, end)],
+            Number(_) => vec![between(end, end), between(EachPod, EachPod)],
+            EachPod => vec![between(Number(0), end)],
         };
         let mut owners = overlapping.into_iter().flatten().flat_map(|(_, all)| all);
         owners.find(|other| !owner.is_same_or_derived_claim(other))

@@ -249,10 +249,8 @@ impl Importer {
                 self.remarks.add(&who, text);
             }
             kind => {
-                self.remarks.add(
-                    &who,
-                    format!("is left out: {}", unsupported_kind_hint(kind)),
-                );
+                let text = format!("is left out: {}", unsupported_kind_hint(kind));
+                self.remarks.add(&who, text);
             }
         }
         Ok(())

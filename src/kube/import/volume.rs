@@ -73,9 +73,8 @@ impl<'a> PodVolumes<'a> {
 
     /// Returns the pod's volumes that no container mounts.
     pub fn unmounted_volumes(&self) -> impl Iterator<Item = (&'a str, &'a TrackedField<Volume>)> {
-        let mounted: BTreeSet<&str> = self.folders.keys().map(|(name, _)| *name).collect();
         let known = self.known.iter().map(|(name, volume)| (*name, *volume));
-        known.filter(move |(name, _)| !mounted.contains(name))
+        known.filter(move |(name, _)| !self.mounts.contains_key(name))
     }
 }
 
@@ -488,7 +487,7 @@ fn join_path(path: &str, folder: &str) -> String {
 /// Returns a file's path in the container; `None` if the mount's `subPath` excludes it.
 fn file_target(mount: &VolumeMount, path: &str) -> Option<String> {
     let at = mount.mount_path.trim_end_matches('/');
-    let below = match mount.sub_path.trim_matches('/') {
+    let below = match mount_sub_path(mount) {
         "" => path,
         sub if sub == path => return Some(at.to_owned()),
         sub => path.strip_prefix(sub)?.strip_prefix('/')?,

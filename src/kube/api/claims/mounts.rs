@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
-use super::super::workload::{Workload, get_pod_template};
+use super::super::workload::{Workload, get_pod_template, named_containers};
 use super::NamespaceClaims;
 use crate::import::claim::{self, VolumeOwner};
 use crate::json::items_at;
@@ -41,14 +41,8 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
         };
         owners.insert(name, owner);
     }
-    let containers = items_at(pod, "/spec/containers");
-    let containers = containers.chain(items_at(pod, "/spec/initContainers"));
     let mut all = BTreeMap::new();
-    for (index, container) in containers.enumerate() {
-        let name = match index {
-            0 => "",
-            _ => str_at(container, "/name"),
-        };
+    for (name, container) in named_containers(pod) {
         for mount in items_at(container, "/volumeMounts") {
             if let Some(owner) = owners.get(str_at(mount, "/name")).cloned() {
                 let folder = claim::normalize_sub_path(str_at(mount, "/subPath"));

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_client::Client;
 use skep_proto::id::NodeId;
 use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{Kind, Node, SwarmVolume, VolumeKind, object};
-use skep_proto::{Code, Result};
+use skep_proto::v1::{Node, SwarmVolume, VolumeKind};
 
 use super::super::names::DEFAULT;
 use crate::import::claim;
@@ -24,20 +22,6 @@ struct Volume {
 pub(in crate::api) struct VolumeIndex(BTreeMap<String, Volume>);
 
 impl VolumeIndex {
-    /// Reads the records, and adds what `nodes` report.
-    pub async fn read(client: &Client, nodes: &BTreeMap<NodeId, Node>) -> Result<Self> {
-        let listed = match client.list(Kind::Volume, Vec::new()).await {
-            // Managers of an earlier version.
-            Err(error) if error.code() == Code::Invalid => Vec::new(),
-            listed => listed?,
-        };
-        let records = listed.into_iter().filter_map(|found| match found.object {
-            Some(object::Object::Volume(volume)) => Some(volume),
-            _ => None,
-        });
-        Ok(Self::new(records, nodes))
-    }
-
     /// Combines records with what `nodes` report.
     pub fn new(records: impl Iterator<Item = SwarmVolume>, nodes: &BTreeMap<NodeId, Node>) -> Self {
         let mut all: BTreeMap<String, Volume> = BTreeMap::new();
@@ -112,10 +96,7 @@ impl VolumeIndex {
     /// belong to `shop` or to `shop_eu`.
     pub fn is_in_namespace(&self, name: &str, space: &str) -> bool {
         let is_named_after = |stack: &str| name.starts_with(&format!("{stack}_"));
-        match self
-            .get_record(name)
-            .map_or("", |volume| volume.stack.as_str())
-        {
+        match self.get_record(name).map_or("", |v| v.stack.as_str()) {
             "" => space == DEFAULT || is_named_after(space),
             stack => stack == space || (is_named_after(space) && !is_named_after(stack)),
         }

@@ -9,7 +9,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 
 use super::super::request::ApiRequest;
-use super::super::spdy::{Session, Stream, StreamReceiver, StreamSender};
+use super::super::spdy::{Session, Stream, StreamReceiver, StreamSender, closed_error};
 use super::{exit_status, parse_terminal_size};
 
 /// Timeout for the client to open all streams.
@@ -63,9 +63,7 @@ pub(super) async fn serve_session(
 async fn accept_streams(session: &mut Session, count: usize) -> Result<BTreeMap<String, Stream>> {
     let mut all = BTreeMap::new();
     while all.len() < count {
-        let stream = session.next_stream().await?;
-        let stream =
-            stream.ok_or_else(|| Error::unavailable("the client closed its connection"))?;
+        let stream = session.next_stream().await?.ok_or_else(closed_error)?;
         all.insert(stream.opened.header("streamtype").to_owned(), stream);
     }
     Ok(all)

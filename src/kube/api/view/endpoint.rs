@@ -24,21 +24,8 @@ struct ServiceBackend<'a> {
     state: &'a SwarmObjects,
 }
 
-/// Returns the EndpointSlices of all Services in a namespace, or in all.
-pub(super) fn endpoint_slices(state: &SwarmObjects, space: &str) -> Vec<Value> {
-    map_service_backends(state, space, |front| front.to_endpoint_slice())
-}
-
-/// Returns the Endpoints of all Services in a namespace, or in all.
-pub(super) fn legacy_endpoints(state: &SwarmObjects, space: &str) -> Vec<Value> {
-    map_service_backends(state, space, |front| front.to_endpoints())
-}
-
-fn map_service_backends(
-    state: &SwarmObjects,
-    space: &str,
-    make: fn(&ServiceBackend<'_>) -> Value,
-) -> Vec<Value> {
+/// Returns the EndpointSlices or the Endpoints, as `kind` says, of all Services in a namespace, or in all.
+pub(super) fn list_endpoints(kind: &str, state: &SwarmObjects, space: &str) -> Vec<Value> {
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let selection = WorkloadIndex::new(&workloads);
     let services = service::list_services(state, space);
@@ -47,11 +34,15 @@ fn map_service_backends(
     let services = services.iter().filter(has_selector);
     let objects = services.map(|service| {
         let space = str_at(service, "/metadata/namespace");
-        make(&ServiceBackend {
+        let backend = ServiceBackend {
             service,
             workload: selection.select(space, &pod_selector(service)).next(),
             state,
-        })
+        };
+        match kind {
+            "EndpointSlice" => backend.to_endpoint_slice(),
+            _ => backend.to_endpoints(),
+        }
     });
     objects.collect()
 }

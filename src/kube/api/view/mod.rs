@@ -29,15 +29,16 @@ use super::workload::Workload;
 use crate::json::object_key;
 use crate::str_at;
 
-pub(super) use container::container_reference as container_of;
-pub(super) use pod::find_by_name as pod_named;
+pub(super) use container::container_reference;
+pub(super) use pod::find_pod;
+pub(super) use rollout::next_pod_available_time;
 pub(super) use service::selects_pod_template;
 
 /// Kinds of which a part can be made without the others, and so lists in pages.
 pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonSet", "CronJob"];
 
 /// Objects of a kind that are wanted.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ObjectFilter<'a> {
     /// Namespace; empty: all.
     pub space: &'a str,
@@ -55,8 +56,9 @@ impl ObjectFilter<'_> {
 }
 
 /// How much of an object is needed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum DetailLevel {
+    #[default]
     Whole,
     /// Its metadata, and what the columns of a table show.
     Row,
@@ -68,9 +70,7 @@ pub(super) fn list_objects(kind: &str, state: &SwarmObjects, space: &str) -> Vec
     let mut all = Vec::new();
     let wanted = ObjectFilter {
         space,
-        name: "",
-        after: ("", ""),
-        detail: DetailLevel::Whole,
+        ..ObjectFilter::default()
     };
     visit_objects(kind, state, wanted, &mut |object| {
         all.push(object);
@@ -90,8 +90,7 @@ pub(super) fn find_object(
     let wanted = ObjectFilter {
         space,
         name,
-        after: ("", ""),
-        detail: DetailLevel::Whole,
+        ..ObjectFilter::default()
     };
     visit_objects(kind, state, wanted, &mut |object| {
         if str_at(&object, "/metadata/name") != name {
@@ -138,8 +137,7 @@ pub(super) fn visit_objects(
         "Namespace" => stored::list_namespaces(state),
         "PersistentVolumeClaim" => claim::list_claims(state, wanted),
         "Service" => service::list_services(state, space),
-        "EndpointSlice" => endpoint::endpoint_slices(state, space),
-        "Endpoints" => endpoint::legacy_endpoints(state, space),
+        "EndpointSlice" | "Endpoints" => endpoint::list_endpoints(kind, state, space),
         "NodeMetrics" => usage::node_metrics(state),
         "PodMetrics" => {
             let loads = usage::latest_usage_samples(&state.load.tasks);

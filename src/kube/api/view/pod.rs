@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task, TaskState};
 
+use super::super::request::RequestTarget;
 use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::super::{names, template};
@@ -17,6 +18,7 @@ use super::{
     DetailLevel, ObjectFilter, claim, container, format_time, owner_references, replicaset, run,
     status_condition,
 };
+use crate::failure::StatusError;
 use crate::json::{null_if_empty, object_without_nulls, set_field};
 
 /// Length of the part of a pod's name that identifies its task.
@@ -67,20 +69,19 @@ fn visible_tasks<'s>(workload: &Workload<'_>, state: &'s SwarmObjects) -> Vec<&'
     tasks
 }
 
-/// Returns the task of the pod with this name.
-pub(in crate::api) fn find_by_name<'s>(
+/// Returns the workload and the task of the pod that a request is about.
+pub(in crate::api) fn find_pod<'s>(
     state: &'s SwarmObjects,
-    space: &str,
-    wanted: &str,
-) -> Option<(Workload<'s>, &'s Task)> {
+    target: &RequestTarget,
+) -> Result<(Workload<'s>, &'s Task), StatusError> {
     let workloads = state.services.iter().map(Workload::from_service);
-    workloads
-        .filter(|workload| workload.space == space)
-        .find_map(|workload| {
-            let mut tasks = visible_tasks(&workload, state).into_iter();
-            let task = tasks.find(|t| task_pod_name(&workload, t) == wanted)?;
-            Some((workload, task))
-        })
+    for workload in workloads.filter(|workload| workload.space == target.space) {
+        let mut tasks = visible_tasks(&workload, state).into_iter();
+        if let Some(task) = tasks.find(|task| task_pod_name(&workload, task) == target.name) {
+            return Ok((workload, task));
+        }
+    }
+    Err(target.not_found_error())
 }
 
 /// Returns the name of a task's pod.

@@ -5,12 +5,12 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
 use super::super::history::{self, Revision};
+use super::super::names;
 use super::super::state::SwarmObjects;
 use super::super::workload::{REVISION, Workload};
-use super::super::{names, template};
 use super::tasks::TaskCounts;
 use super::{format_time, rollout};
-use crate::json::{set_field, value_at};
+use crate::json::value_at;
 use crate::patch;
 
 /// Label with the hash of a template.
@@ -23,10 +23,7 @@ pub(super) fn template_hash(service: &Service, template: u64) -> String {
 
 /// Adds the hash to the labels of a template, an object or a selector.
 pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
-    if !labels.is_object() {
-        *labels = json!({});
-    }
-    set_field(labels, HASH, hash);
+    patch::json_merge_patch(labels, &json!({HASH: hash}));
 }
 
 /// Returns the ReplicaSets of a Deployment; none for another kind.
@@ -34,7 +31,7 @@ pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &SwarmObjects) -
     if workload.kind != "Deployment" {
         return Vec::new();
     }
-    history::all_revisions(workload, template::copy_images_from_task)
+    history::all_revisions(workload)
         .iter()
         .map(|revision| to_replica_set(workload, state, revision))
         .collect()

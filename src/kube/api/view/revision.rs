@@ -5,7 +5,6 @@ use skep_proto::objects::Identified;
 
 use super::super::history::{self, Revision};
 use super::super::state::SwarmObjects;
-use super::super::template;
 use super::super::workload::Workload;
 use super::{format_time, owner_references, replicaset};
 use crate::patch::json_merge_patch;
@@ -18,7 +17,7 @@ pub(super) fn list_controller_revisions(
     if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
         return Vec::new();
     }
-    history::all_revisions(workload, template::copy_images_from_task)
+    history::all_revisions(workload)
         .iter()
         .map(|revision| to_controller_revision(workload, state, revision))
         .collect()

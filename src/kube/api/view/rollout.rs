@@ -13,9 +13,8 @@ use super::super::workload::{Workload, is_paused};
 use super::status_condition;
 use super::tasks::{SlotFailures, TaskCounts};
 use crate::json::set_field;
-pub(super) use available::{
-    count_stable_tasks, count_tasks_in_monitor_period, next_pod_available_time,
-};
+pub(in crate::api) use available::next_pod_available_time;
+pub(super) use available::{count_stable_tasks, count_tasks_in_monitor_period};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
 fn failed_update_status<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {

@@ -8,17 +8,12 @@ use super::super::state::SwarmObjects;
 use super::super::workload::{REVISION, Workload};
 use super::{format_time, rollout, set_metadata, status};
 use crate::json::set_field;
+use crate::patch::json_merge_patch;
 
 /// Label of a job's pods with its name.
 pub(super) const JOB: &str = "batch.kubernetes.io/job-name";
 
 impl Workload<'_> {
-    /// Returns when the status of an object of `kind` changes next although nothing happens in the swarm:
-    /// a pod has been ready for long enough then. Unix ns.
-    pub fn next_status_change_at(kind: &str, state: &SwarmObjects) -> Option<i64> {
-        rollout::next_pod_available_time(kind, state)
-    }
-
     /// Returns the object with its metadata and status.
     pub fn to_object(&self, state: &SwarmObjects) -> Value {
         let meta = self.service.meta();
@@ -33,12 +28,9 @@ impl Workload<'_> {
         ];
         set_metadata(&mut object, metadata);
         if self.kind == "Deployment" {
-            let revision = history::current_revision(self);
-            let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
-            let notes = metadata.map(|m| m.entry("annotations").or_insert_with(|| json!({})));
-            if let Some(Value::Object(notes)) = notes {
-                notes.insert(REVISION.to_owned(), json!(revision.to_string()));
-            }
+            let revision = history::current_revision(self).to_string();
+            let patch = json!({"metadata": {"annotations": {REVISION: revision}}});
+            json_merge_patch(&mut object, &patch);
         }
         if history::rolled_back_update_status(self).is_some() {
             rollout::force_next_apply(&mut object);

@@ -9,8 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_client::Client;
 use skep_proto::v1::change_volume::Action;
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{ChangeVolume, DiscardVolume, Service, ServiceSpec};
+use skep_proto::v1::{DiscardVolume, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -293,15 +292,11 @@ async fn schedule_volume_deletion(
         ));
         return Ok(());
     }
-    let discard = DiscardVolume {
+    let discard = Action::Discard(DiscardVolume {
         when_unused: true,
         ..DiscardVolume::default()
-    };
-    let verb = ChangeVolume {
-        name: name.to_owned(),
-        action: Some(Action::Discard(discard)),
-    };
-    match client.write(Verb::ChangeVolume(verb)).await {
+    });
+    match client.update_volume_record(name, discard).await {
         Err(error) if error.code() == Code::NotFound => Ok(()),
         done => done.map(drop),
     }

@@ -59,7 +59,14 @@ pub(super) async fn handle_delete(
     let client = router.client();
     match (about.kind.kind, &now.source) {
         _ if is_dry => {}
-        ("Namespace", _) => Box::pin(delete_namespace(client, about, warnings)).await?,
+        ("Namespace", _) if about.name == names::DEFAULT => {
+            let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
+            return Err(StatusError::new(403, "Forbidden", message));
+        }
+        ("Namespace", _) => {
+            let deleted = Box::pin(delete_namespace(client, &about.name, warnings));
+            deleted.await.map_err(fail)?;
+        }
         (CLAIM, source) => {
             let (space, name) = (&about.space, &about.name);
             let deleted = Box::pin(claim::delete_claim(client, space, name, warnings));
@@ -118,17 +125,13 @@ fn check_preconditions(
 ) -> Result<(), StatusError> {
     let refused = |what: &str, wanted: &str, found: &str| {
         let why = format!("{what} in precondition: {wanted}, {what} in object meta: {found}");
-        Err(StatusError::precondition_failed(
-            about.kind,
-            &about.name,
-            &why,
-        ))
+        StatusError::precondition_failed(about.kind, &about.name, &why)
     };
     let wanted = |name: &str| str_at(options, &format!("/preconditions/{name}"));
     let found = |name: &str| str_at(&now.shown, &format!("/metadata/{name}"));
     let (uid, version) = (wanted("uid"), wanted("resourceVersion"));
     if !["", found("uid")].contains(&uid) {
-        return refused("UID", uid, found("uid"));
+        return Err(refused("UID", uid, found("uid")));
     }
     let newest = match now.version {
         // Nobody wrote it: only what is shown has a version.
@@ -136,7 +139,8 @@ fn check_preconditions(
         newest => newest,
     };
     if is_version_outdated(about, version, newest)? {
-        return refused("ResourceVersion", version, found("resourceVersion"));
+        let found = found("resourceVersion");
+        return Err(refused("ResourceVersion", version, found));
     }
     Ok(())
 }
@@ -175,29 +179,18 @@ async fn unpublish_ports(client: &Arc<Client>, about: &RequestTarget) -> Result<
 /// Removes a namespace with everything in it.
 async fn delete_namespace(
     client: &Arc<Client>,
-    about: &RequestTarget,
+    space: &str,
     warnings: &mut Vec<String>,
-) -> Result<(), StatusError> {
-    let space = about.name.as_str();
-    if space == names::DEFAULT {
-        let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
-        return Err(StatusError::new(403, "Forbidden", message));
-    }
-    let fail = |error: Error| to_object_api_error(error, about);
+) -> Result<()> {
     let workloads = async {
         for service in state::list_services(client, space).await? {
             remove_service(client, &service).await?;
         }
         Ok(())
     };
-    let deleted =
-        claim::delete_namespace_claims(client, space, Box::pin(workloads), warnings).await;
-    deleted.map_err(fail)?;
-    let mut objects = stored::list_objects(client, None, Some(space))
-        .await
-        .map_err(fail)?;
-    let own = stored::get_object(client, "Namespace", "", space).await;
-    objects.extend(own.map_err(fail)?);
+    claim::delete_namespace_claims(client, space, Box::pin(workloads), warnings).await?;
+    let mut objects = stored::list_objects(client, None, Some(space)).await?;
+    objects.extend(stored::get_object(client, "Namespace", "", space).await?);
     for object in objects {
         let old = &object.record.object;
         if str_at(old, "/kind") == quota::KIND {
@@ -206,21 +199,20 @@ async fn delete_namespace(
             match synced.await {
                 // A deployer does not get rid of its quota this way.
                 Err(error) if error.code() == Code::Permission => continue,
-                done => drop(done.map_err(fail)?),
+                done => drop(done?),
             }
         }
-        stored::remove_object(client, &object).await.map_err(fail)?;
+        stored::remove_object(client, &object).await?;
     }
-    let label = format!("{STACK_LABEL}={space}");
-    let networks = client.networks(vec![filter_term("label", &label)]).await;
-    for network in networks.map_err(fail)? {
+    let of_stack = filter_term("label", &format!("{STACK_LABEL}={space}"));
+    for network in client.networks(vec![of_stack]).await? {
         let verb = RemoveNetwork {
             network: network.id().to_owned(),
         };
         match client.write(Verb::RemoveNetwork(verb)).await {
             // Removed at the same time, or used by a service of another stack.
             Err(error) if [Code::NotFound, Code::Precondition].contains(&error.code()) => {}
-            done => drop(done.map_err(fail)?),
+            done => drop(done?),
         }
     }
     Ok(())

@@ -3,17 +3,16 @@
 
 use serde_json::{Value, json};
 use skep_client::Client;
-use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
-use skep_proto::{Code, Error, Result};
+use skep_proto::v1::{Availability, Task};
+use skep_proto::{Error, Result};
 
 use super::super::request::{ApiRequest, RequestTarget};
 use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::view;
 use super::ATTEMPTS_MAX;
+use super::node::update_node;
 use crate::failure::StatusError;
 use crate::strict;
 
@@ -50,8 +49,7 @@ async fn drain_node(
     is_dry: bool,
 ) -> Result<(), StatusError> {
     let (client, state) = (router.client(), router.read_state(about).await?);
-    let found = view::pod_named(&state, &about.space, &about.name);
-    let (_, task) = found.ok_or_else(|| about.not_found_error())?;
+    let (_, task) = view::find_pod(&state, about)?;
     if let Some(node) = state.nodes.get(task.node_id.as_str()) {
         match node.availability() {
             // With a dry run, the node has not been cordoned before.
@@ -65,12 +63,7 @@ async fn drain_node(
             Availability::Pause => {
                 let mut spec = node.spec.clone().unwrap_or_default();
                 spec.set_availability(Availability::Drain);
-                let verb = UpdateNode {
-                    node: node.id().to_owned(),
-                    version: node.meta().version,
-                    spec: Some(spec),
-                };
-                let done = client.write(Verb::UpdateNode(verb)).await;
+                let done = update_node(client, node, spec).await;
                 done.map_err(|e| to_object_api_error(e, about))?;
             }
         }
@@ -86,11 +79,7 @@ async fn drain_node(
 /// wait for its end without knowing why.
 async fn check_volumes_can_move(client: &Client, task: &Task) -> Result<()> {
     for name in &task.volumes {
-        let volume = match client.get(Kind::Volume, name).await {
-            Err(error) if error.code() == Code::NotFound => continue,
-            found => found?.object,
-        };
-        if let Some(object::Object::Volume(volume)) = volume
+        if let Some(volume) = client.volume_record(name).await?
             && let Some(stuck) = volume.r#move
             && stuck.automatic
             && stuck.from_node_id == task.node_id
@@ -100,7 +89,7 @@ async fn check_volumes_can_move(client: &Client, task: &Task) -> Result<()> {
                 "the pod keeps running until volume {name} can move: {}",
                 stuck.error
             );
-            return Err(Error::new(Code::Precondition, why).hint(stuck.hint));
+            return Err(Error::precondition(why).hint(stuck.hint));
         }
     }
     Ok(())

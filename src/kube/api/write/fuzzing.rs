@@ -114,7 +114,7 @@ pub fn fuzz_selectors(data: &[u8]) {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let mut lines = text.split('\n');
     let mut line = || lines.next().unwrap_or_default().trim();
-    if let Some(Route::Object(place)) = Route::parse(line()) {
+    if let Some(Route::Object(place, _)) = Route::parse(line()) {
         assert!(place.kind.is_namespaced || place.space.is_empty());
     }
     let pod = json!({"metadata": {"name": "web", "labels": {"app": "web", "tier": ""}}});

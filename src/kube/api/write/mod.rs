@@ -19,13 +19,12 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service};
 
-use super::path::ResourcePath;
 use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, json_response, to_object_api_error};
 use super::router::Router;
 use super::state::SwarmObjects;
 use super::stored::{self, ObjectRecord, StoredObject};
-use super::workload::Workload;
+use super::workload::{KINDS, Workload};
 use super::{names, ports, view};
 use crate::failure::StatusError;
 use crate::json::{object_key, set_field, value_at};
@@ -70,10 +69,10 @@ enum WriteResult {
 pub(super) async fn handle_write(
     router: &Router,
     call: &ApiRequest,
-    place: ResourcePath,
+    mut about: RequestTarget,
+    subresource: &str,
 ) -> ApiResult {
-    let mut about = place.target();
-    match (&call.method, place.part.as_str()) {
+    match (&call.method, subresource) {
         (_, "scale") => return Box::pin(scale::handle_scale(router, call, &about)).await,
         (&Method::POST, "eviction") => {
             return Box::pin(evict::handle_eviction(router, call, &about)).await;
@@ -87,7 +86,7 @@ pub(super) async fn handle_write(
         (&Method::DELETE, false) => "delete",
         _ => "",
     };
-    if !place.part.is_empty() || !about.kind.verbs.contains(&verb) {
+    if !subresource.is_empty() || !about.kind.verbs.contains(&verb) {
         let message = format!("{} {} is not supported by Skep", call.method, call.path);
         return Err(StatusError::method_not_allowed(&message));
     }
@@ -158,7 +157,7 @@ async fn find_existing_object(
                 (version, record, BackingObject::Node(node.into()))
             })
         }
-        "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => {
+        _ if KINDS.contains(&kind.kind) => {
             let workloads = state.services.iter().map(Workload::from_service);
             let mut own = workloads.filter(|w| (w.kind, w.space) == (kind.kind, space.as_str()));
             own.find(|workload| workload.name == name).map(|workload| {
@@ -201,17 +200,22 @@ async fn store_object(
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, StatusError> {
+    let fail = |error| to_object_api_error(error, &draft.about);
+    let client = router.client();
     match (draft.about.kind.kind, now.map(|now| &now.source)) {
         ("Node", Some(BackingObject::Node(node))) => {
-            Box::pin(node::store_node(router, draft, node, warnings)).await
+            let stored = Box::pin(node::store_node(client, draft, node, warnings));
+            stored.await.map_err(fail)
         }
-        ("Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod", source) => {
+        (kind, source) if KINDS.contains(&kind) => {
             let service = match source {
                 None => None,
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
                 Some(_) => return Err(managed_object_error(&draft.about)),
             };
-            Box::pin(workload::store_workload(router, draft, service, warnings)).await
+            workload::validate_workload(draft)?;
+            let stored = Box::pin(workload::store_workload(client, draft, service, warnings));
+            stored.await.map_err(fail)
         }
         (_, source) => {
             let kept = match source {
@@ -251,7 +255,7 @@ async fn object_after_write(
         }
     }
     let found = view::find_object(kind.kind, &state, space, name);
-    let mut object = found.ok_or_else(|| StatusError::not_found(kind, name))?;
+    let mut object = found.ok_or_else(|| about.not_found_error())?;
     ports::add_image_ports(router, call, &mut object).await;
     Ok(object)
 }

@@ -1,15 +1,14 @@
 //! Writes nodes: labels, and whether new tasks may be placed on them (`kubectl cordon`).
 
 use serde_json::json;
+use skep_client::Client;
+use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Availability, Node, UpdateNode};
+use skep_proto::v1::{Availability, Node, NodeSpec, UpdateNode};
 
-use super::super::response::to_object_api_error;
-use super::super::router::Router;
 use super::super::stored::ObjectRecord;
 use super::{ValidatedObject, WriteResult};
-use crate::failure::StatusError;
 use crate::json::fields_at;
 
 /// Returns what was written of a node, as opposed to what it reports.
@@ -28,11 +27,11 @@ pub(super) fn writable_node_fields(node: &Node) -> ObjectRecord {
 }
 
 pub(super) async fn store_node(
-    router: &Router,
+    client: &Client,
     draft: &ValidatedObject,
     node: &Node,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, StatusError> {
+) -> Result<WriteResult> {
     let object = &draft.record.object;
     let labels = fields_at(object, "/metadata/labels").filter_map(|(key, value)| {
         let derived =
@@ -60,13 +59,17 @@ pub(super) async fn store_node(
         }
     }
     if !draft.is_dry && node.spec.as_ref() != Some(&spec) {
-        let verb = UpdateNode {
-            node: node.id().to_owned(),
-            version: node.meta().version,
-            spec: Some(spec),
-        };
-        let done = router.client().write(Verb::UpdateNode(verb)).await;
-        done.map_err(|error| to_object_api_error(error, &draft.about))?;
+        update_node(client, node, spec).await?;
     }
     Ok(WriteResult::Written)
+}
+
+/// Replaces the spec of a node, unless the node has changed since it was read.
+pub(super) async fn update_node(client: &Client, node: &Node, spec: NodeSpec) -> Result<()> {
+    let verb = UpdateNode {
+        node: node.id().to_owned(),
+        version: node.meta().version,
+        spec: Some(spec),
+    };
+    client.write(Verb::UpdateNode(verb)).await.map(drop)
 }

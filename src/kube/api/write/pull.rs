@@ -3,22 +3,15 @@
 
 use serde_json::Value;
 
-use crate::json::items_at;
+use super::super::workload::named_containers;
 use crate::str_at;
 
 /// Returns the containers whose images are looked up again, by name; the main one, without a name,
 /// first.
 pub(super) fn containers_with_pull_always(template: &Value) -> Vec<String> {
-    let containers = items_at(template, "/spec/containers").enumerate();
-    let containers = containers.map(|(index, container)| match index {
-        0 => (String::new(), container),
-        _ => (str_at(container, "/name").to_owned(), container),
-    });
-    let init = items_at(template, "/spec/initContainers");
-    let init = init.map(|container| (str_at(container, "/name").to_owned(), container));
-    let all = containers.chain(init);
-    all.filter(|(_, container)| has_pull_policy_always(container))
-        .map(|(name, _)| name)
+    named_containers(template)
+        .filter(|(_, container)| has_pull_policy_always(container))
+        .map(|(name, _)| name.to_owned())
         .collect()
 }
 

@@ -17,6 +17,7 @@ use super::super::convert::{
     ConvertedWorkload, RelatedObjectMatcher, convert_workload, manifest_for_workload,
 };
 use super::super::merge::merge_specs;
+use super::super::request::RequestTarget;
 use super::super::response::to_object_api_error;
 use super::super::router::Router;
 use super::super::stored::{self, EFFECTIVE, StoredObject};
@@ -91,9 +92,9 @@ pub(super) async fn store_related_object(
     let fail = |error: Error| to_object_api_error(error, &draft.about);
     let client = router.client();
     let mut record = draft.record.clone();
-    validate_and_normalize(draft, &mut record.object)?;
+    validate_and_normalize(&draft.about, &mut record.object)?;
     if let Some(now) = now {
-        check_immutable(draft, &now.record.object, &record.object)?;
+        check_immutable(&draft.about, &now.record.object, &record.object)?;
     }
     let old = now.map(|now| &now.record.object);
     let kept = |pointer: &str| old.and_then(|old| old.pointer(pointer)).cloned();
@@ -142,8 +143,8 @@ fn format_uuid(random: u128) -> String {
 }
 
 /// Checks an object, and brings it into its stored form.
-fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result<(), StatusError> {
-    let kind = draft.about.kind.kind;
+fn validate_and_normalize(about: &RequestTarget, object: &mut Value) -> Result<(), StatusError> {
+    let kind = about.kind.kind;
     let Value::Object(fields) = object else {
         return Ok(());
     };
@@ -160,9 +161,7 @@ fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result
         for (key, value) in data.into_iter().flatten() {
             if BASE64_STANDARD.decode(str_at(value, "")).is_err() {
                 let field = format!("data[{key}]");
-                return Err(draft
-                    .about
-                    .invalid_field_error(&field, "is not valid base64"));
+                return Err(about.invalid_field_error(&field, "is not valid base64"));
             }
         }
     }
@@ -172,23 +171,21 @@ fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result
         let is_bare =
             str_at(&spec, "/type") == "ExternalName" || str_at(&spec, "/clusterIP") == "None";
         if ports == 0 && !is_bare {
-            return Err(draft
-                .about
-                .invalid_field_error("spec.ports", "Required value"));
+            return Err(about.invalid_field_error("spec.ports", "Required value"));
         }
     }
     Ok(())
 }
 
 /// Refuses to change a ConfigMap or Secret whose author has ruled it out.
-fn check_immutable(draft: &ValidatedObject, old: &Value, new: &Value) -> Result<(), StatusError> {
+fn check_immutable(about: &RequestTarget, old: &Value, new: &Value) -> Result<(), StatusError> {
     let is_fixed = old.get("immutable") == Some(&json!(true));
     let mut fields = ["immutable", "data", "binaryData"].into_iter();
     match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
         None => Ok(()),
         Some(field) => {
             let why = "Forbidden: field is immutable when `immutable` is set";
-            Err(draft.about.invalid_field_error(field, why))
+            Err(about.invalid_field_error(field, why))
         }
     }
 }

@@ -13,7 +13,7 @@ use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, Kind, NetworkSpec, RemoveFile, ResolveImageRequest,
+    CreateFile, CreateNetwork, CreateService, NetworkSpec, RemoveFile, ResolveImageRequest,
     Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
 };
 use skep_proto::{Code, Error, Result};
@@ -22,7 +22,6 @@ use super::super::convert::{ConvertedWorkload, convert_workload, manifest_for_wo
 use super::super::history::History;
 use super::super::merge::merge_specs;
 use super::super::response::to_object_api_error;
-use super::super::router::Router;
 use super::super::stored;
 use super::super::workload::{Workload, get_pod_template, is_paused};
 use super::related::collect_conversion_warnings;
@@ -76,26 +75,21 @@ fn check_required_fields(draft: &ValidatedObject) -> Result<(), StatusError> {
     Ok(())
 }
 
-/// Creates the service of a workload, or changes the present one `now`.
+/// Creates the service of a workload that passed [`validate_workload`], or changes the present one `now`.
 pub(super) async fn store_workload(
-    router: &Router,
+    client: &Arc<Client>,
     draft: &ValidatedObject,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, StatusError> {
-    validate_workload(draft)?;
-    let fail = |error: Error| to_object_api_error(error, &draft.about);
-    let client = router.client();
+) -> Result<WriteResult> {
     let space = draft.about.space.as_str();
     let mut record = draft.record.clone();
     pause::defer_template_change(&mut record, now, warnings);
     let object = &record.object;
     let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
     let versions: Vec<&Value> = old.iter().chain([object]).collect();
-    let around = stored::related_objects(client, space, &versions)
-        .await
-        .map_err(fail)?;
-    let after = convert_workload(space, object, &around).map_err(fail)?;
+    let around = stored::related_objects(client, space, &versions).await?;
+    let after = convert_workload(space, object, &around)?;
     // An object that cannot be converted any more is replaced as a whole.
     let before = old
         .as_ref()
@@ -107,17 +101,15 @@ pub(super) async fn store_workload(
     warnings.extend(remarks.filter(|remark| !known.contains(remark)));
     let like = match now {
         Some(_) => None,
-        None => parent_cron_job(client, space, object).await.map_err(fail)?,
+        None => parent_cron_job(client, space, object).await?,
     };
     let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
-        (Some(now), _) => merge_specs(now, &before.spec, &after.spec).map_err(fail)?,
-        (None, Some(like)) => spec_from_cron_job(client, like, &after)
-            .await
-            .map_err(fail)?,
+        (Some(now), _) => merge_specs(now, &before.spec, &after.spec)?,
+        (None, Some(like)) => spec_from_cron_job(client, like, &after).await?,
         (None, None) => after.spec.clone(),
     };
     let mounted = claim::bind_mounts(client, draft, object, &mut spec, now.or(like.as_ref())).await;
-    warnings.extend(mounted.map_err(fail)?);
+    warnings.extend(mounted?);
     let mut again = Vec::new();
     if let Some(now) = now {
         keep_autoscaled_replicas(&mut spec, &after, now);
@@ -142,20 +134,16 @@ pub(super) async fn store_workload(
     }
     let mut now = now.cloned();
     if !draft.is_dry
-        && create_dependencies(client, &before, &after, &mut spec)
-            .await
-            .map_err(fail)?
+        && create_dependencies(client, &before, &after, &mut spec).await?
+        && let Some(now) = &mut now
     {
         // The service follows its files, and so has a new version.
-        if let Some(now) = &mut now {
-            *now = client.service(now.id()).await.map_err(fail)?;
-        }
+        *now = client.service(now.id()).await?;
     }
-    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry, warnings).await;
-    let done = done.map_err(fail)?;
+    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry, warnings).await?;
     if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry) {
         // The write let a paused rollout go on.
-        pause::pause_rollout(client, now).await.map_err(fail)?;
+        pause::pause_rollout(client, now).await?;
     }
     Ok(done)
 }
@@ -444,7 +432,7 @@ pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, objec
     let converted = convert_workload(space, object, &around.unwrap_or_default());
     for file in converted.unwrap_or_default().files {
         let verb = RemoveFile {
-            kind: Kind::into(file.kind),
+            kind: file.kind.into(),
             reference: file.spec.name,
         };
         if let Err(error) = client.write(Verb::RemoveFile(verb)).await {

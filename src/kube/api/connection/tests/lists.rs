@@ -105,7 +105,7 @@ async fn next_page_is_denied_to_an_unauthorised_client() {
     let more = format!("&continue={token}");
     assert_eq!(names(&page(swarm.router.clone(), &more).await), ["b"]);
     let refused = Client::in_process(Routes::default(), Duration::from_secs(1));
-    let engine = swarm.router.engine().clone();
+    let engine = swarm.router.engine.clone();
     let refused = swarm
         .router
         .for_client(Arc::new(refused), engine, String::new());

@@ -108,7 +108,7 @@ async fn watch_reports_when_pods_become_available() {
 #[tokio::test]
 async fn watch_ends_when_its_state_exceeds_capacity() {
     let swarm = Swarm::start();
-    let mut others = swarm.router.new_reservation(&swarm.router.limits().known);
+    let mut others = swarm.router.new_reservation(&swarm.router.limits.known);
     let all = others.resize_up_to(usize::MAX);
     let mut events = Events::within(&swarm).await;
     let create = format!("POST {CONFIG_MAPS}");
@@ -123,7 +123,7 @@ async fn watch_ends_when_its_state_exceeds_capacity() {
 #[tokio::test]
 async fn a_watch_beyond_the_limit_is_refused_until_others_end() {
     let swarm = Swarm::start();
-    let mut others = swarm.router.new_reservation(&swarm.router.limits().watches);
+    let mut others = swarm.router.new_reservation(&swarm.router.limits.watches);
     assert_eq!(others.resize_up_to(usize::MAX), 128);
     let watch = async || {
         let (mut client, server) = duplex(1 << 16);
@@ -158,7 +158,7 @@ async fn a_watch_beyond_the_limit_is_refused_until_others_end() {
 #[tokio::test]
 async fn stalled_client_is_dropped_without_affecting_others() {
     let swarm = Swarm::start();
-    let mut all = swarm.router.new_reservation(&swarm.router.limits().watches);
+    let mut all = swarm.router.new_reservation(&swarm.router.limits.watches);
     let free = all.resize_up_to(usize::MAX);
     assert!(all.try_resize(0));
     // Its answer does not fit the connection.

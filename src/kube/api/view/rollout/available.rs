@@ -63,7 +63,7 @@ fn active_update(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
-pub(in super::super) fn next_pod_available_time(kind: &str, state: &SwarmObjects) -> Option<i64> {
+pub(in crate::api) fn next_pod_available_time(kind: &str, state: &SwarmObjects) -> Option<i64> {
     if !KINDS.contains(&kind) {
         return None;
     }
