@@ -28,41 +28,21 @@ struct ActiveSubscription {
 }
 
 /// Active log subscriptions of this host.
-#[derive(Clone)]
-pub struct LogPublishers {
+pub struct LogPublishers<R> {
+    runtime: Arc<R>,
+    board: Arc<TaskStatusTracker>,
     credentials: Credentials,
-    open: Arc<Mutex<BTreeMap<String, ActiveSubscription>>>,
-    start: Arc<SpawnPublisherFn>,
+    open: Mutex<BTreeMap<String, ActiveSubscription>>,
 }
 
-type SpawnPublisherFn = dyn Fn(&str, LogSubscription) -> AbortOnDropHandle<()> + Send + Sync;
-
-impl std::fmt::Debug for LogPublishers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Publishers")
-            .field(&self.open.lock().len())
-            .finish()
-    }
-}
-
-impl LogPublishers {
+impl<R: Runtime> LogPublishers<R> {
     /// Starts without log subscriptions; reads logs from `runtime`.
-    pub fn new<R: Runtime>(
-        runtime: Arc<R>,
-        board: Arc<TaskStatusTracker>,
-        credentials: Credentials,
-    ) -> Self {
-        let trust = credentials.clone();
-        let start = move |addr: &str, subscription: LogSubscription| {
-            let (runtime, board) = (runtime.clone(), board.clone());
-            let client = publish::create_log_client(addr, &trust);
-            let publisher = publish::publish_logs(runtime, board, client, subscription);
-            AbortOnDropHandle::new(tokio::spawn(publisher))
-        };
+    pub fn new(runtime: Arc<R>, board: Arc<TaskStatusTracker>, credentials: Credentials) -> Self {
         Self {
+            runtime,
+            board,
             credentials,
-            open: Arc::default(),
-            start: Arc::new(start),
+            open: Mutex::default(),
         }
     }
 
@@ -90,7 +70,11 @@ impl LogPublishers {
             .retain(|task_id| served.tasks.insert(task_id.into()));
         if is_new || !subscription.task_ids.is_empty() {
             served.publishers.retain(|p| !p.is_finished());
-            served.publishers.push((self.start)(addr, subscription));
+            let (runtime, board) = (self.runtime.clone(), self.board.clone());
+            let client = create_log_client(addr, &self.credentials);
+            let publisher =
+                tokio::spawn(publish::publish_logs(runtime, board, client, subscription));
+            served.publishers.push(AbortOnDropHandle::new(publisher));
         }
     }
 

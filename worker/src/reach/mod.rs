@@ -23,40 +23,34 @@ use crate::task::TaskStatusTracker;
 const REACHED_MAX: usize = 128;
 
 /// Opens connections into containers. They outlive the session that requested them.
-#[derive(Clone)]
-pub struct ContainerAccess(Arc<SpawnRelayFn>);
-
-type SpawnRelayFn = dyn Fn(&str, ReachOrder) + Send + Sync;
-
-impl std::fmt::Debug for ContainerAccess {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Reached")
-    }
+pub struct ContainerAccess<R> {
+    runtime: Arc<R>,
+    board: Arc<TaskStatusTracker>,
+    credentials: Credentials,
+    permits: Arc<Semaphore>,
 }
 
-impl ContainerAccess {
+impl<R: Runtime> ContainerAccess<R> {
     /// Gives access to the containers of `runtime`, which `board` lists by task.
-    pub fn new<R: Runtime>(
-        runtime: Arc<R>,
-        board: Arc<TaskStatusTracker>,
-        credentials: Credentials,
-    ) -> Self {
-        let room = Arc::new(Semaphore::new(REACHED_MAX));
-        Self(Arc::new(move |addr: &str, order: ReachOrder| {
-            let (runtime, board) = (runtime.clone(), board.clone());
-            let permit = room.clone().try_acquire_owned().ok();
-            let client = crate::logs::create_log_client(addr, &credentials);
-            tokio::spawn(async move {
-                let contact = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
-                relay::relay_connection(client, order.id.clone(), contact).await;
-                drop(permit);
-            });
-        }))
+    pub fn new(runtime: Arc<R>, board: Arc<TaskStatusTracker>, credentials: Credentials) -> Self {
+        Self {
+            runtime,
+            board,
+            credentials,
+            permits: Arc::new(Semaphore::new(REACHED_MAX)),
+        }
     }
 
     /// Opens the connection that the leader at `addr` requests.
     pub fn open_connection(&self, addr: &str, order: ReachOrder) {
-        (self.0)(addr, order);
+        let (runtime, board) = (self.runtime.clone(), self.board.clone());
+        let permit = self.permits.clone().try_acquire_owned().ok();
+        let client = crate::logs::create_log_client(addr, &self.credentials);
+        tokio::spawn(async move {
+            let contact = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
+            relay::relay_connection(client, order.id.clone(), contact).await;
+            drop(permit);
+        });
     }
 }
 

@@ -34,9 +34,8 @@ pub async fn relay_connection(
         id: id.clone(),
         item: None,
     };
-    if out.send(first).await.is_err() {
-        return;
-    }
+    // Cannot fail, because the receiver is still here.
+    let _ = out.send(first).await;
     let call = client.reached(ReceiverStream::new(responses));
     let Some((called, contact)) = open_both_ends(call, contact, &out).await else {
         tracing::debug!(

@@ -6,6 +6,7 @@ use skep_proto::v1::{Assignments, Hello};
 use tokio::time::Instant;
 
 use super::Session;
+use crate::runtime::Runtime;
 use crate::store::KnownManagers;
 
 /// Error of a host that was refused.
@@ -46,7 +47,7 @@ impl IdentityClaim {
     }
 }
 
-impl Session {
+impl<R: Runtime> Session<R> {
     /// Removes all tasks after the first refusal, because they are the other host's.
     pub(super) async fn yield_to_duplicate_host(&self, known: &mut KnownManagers) {
         if self.claim.is_refused.swap(true, Ordering::Relaxed) {

@@ -31,6 +31,7 @@ use crate::measure::RecentLoads;
 use crate::network::Networks;
 use crate::publish::send_if_changed;
 use crate::reach::ContainerAccess;
+use crate::runtime::Runtime;
 use crate::store::{KnownManagers, Store};
 use crate::task::{Lease, TaskStatusTracker, TasksHandle};
 
@@ -49,7 +50,7 @@ pub struct SessionState {
 }
 
 /// Client side of a worker's session with the leader, with the components that use it.
-pub struct Session {
+pub struct Session<R> {
     /// Newest task statuses, to be reported to the leader.
     pub board: Arc<TaskStatusTracker>,
     /// Receives the assignments from the leader.
@@ -75,9 +76,9 @@ pub struct Session {
     /// Queue for the leader's notices, such as that this node was removed.
     pub notices: mpsc::Sender<Notice>,
     /// Publishes container logs.
-    pub publishers: LogPublishers,
+    pub publishers: LogPublishers<R>,
     /// Serves exec, attach, file and port access to containers.
-    pub reached: ContainerAccess,
+    pub reached: ContainerAccess<R>,
     /// Manager addresses given by the operator.
     pub seeds: Vec<String>,
     /// This node's certificate, and the authorities that it trusts.
@@ -88,7 +89,7 @@ pub struct Session {
     pub claim: IdentityClaim,
 }
 
-impl Session {
+impl<R: Runtime> Session<R> {
     /// Runs sessions until the Tokio task is aborted, or the leader knows that this host leaves.
     pub async fn run(mut self, mode: HeartbeatMode, mut known: KnownManagers) {
         let mut dialer = Dialer::new(self.credentials.clone());

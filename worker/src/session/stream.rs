@@ -27,6 +27,7 @@ use super::heartbeat::HeartbeatSender;
 use super::leader_search::{LeaderSearch, SessionRefusal};
 use super::restored::{add_task_placements, update_unknown_tasks};
 use crate::clock::uptime_ns;
+use crate::runtime::Runtime;
 use crate::store::KnownManagers;
 
 /// Timeout for a manager's answer whether it leads, including the connection. Long, because
@@ -73,6 +74,7 @@ impl OpenSession {
     }
 }
 
+#[derive(Default)]
 struct HandshakeError {
     error: Error,
     /// Address of the leader, if the manager named it.
@@ -83,7 +85,7 @@ struct HandshakeError {
     is_silent: bool,
 }
 
-impl Session {
+impl<R: Runtime> Session<R> {
     /// Asks managers until one of them is the leader and opens a session.
     pub async fn open(
         &self,
@@ -100,16 +102,8 @@ impl Session {
             under_way.insert(addr.clone());
             asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));
         }
-        if asked.is_empty() {
-            self.report_error("no known managers: join a swarm, or specify a manager");
-            std::future::pending::<()>().await;
-        }
-        loop {
-            let Some((addr, answer, took)) = asked.next().await else {
-                // The branch is never reached, because every manager that answered is asked again.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
+        // Every manager that has responded is asked again, so this ends only if there is none.
+        while let Some((addr, answer, took)) = asked.next().await {
             under_way.remove(&addr);
             let refused = match answer {
                 Ok(opened) if opened.term >= known.term => {
@@ -123,9 +117,7 @@ impl Session {
                          already begun",
                         opened.term, known.term
                     )),
-                    hint: None,
-                    back_in: None,
-                    is_silent: false,
+                    ..HandshakeError::default()
                 }),
                 Err(refused) => refused,
             };
@@ -168,6 +160,8 @@ impl Session {
                 asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));
             }
         }
+        self.report_error("no known managers: join a swarm, or specify a manager");
+        std::future::pending().await
     }
 
     /// Reports this node as removed if a leader does not know it, because that may have happened
@@ -229,10 +223,9 @@ impl Session {
         let _ = up.send(WorkerMessage { message }).await;
         let mut client = DispatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let late = |timeout: Duration| HandshakeError {
-            error: Error::new(Code::Timeout, format!("no response within {timeout:?}")),
-            hint: None,
-            back_in: None,
+            error: Error::timeout(format!("no response within {timeout:?}")),
             is_silent: true,
+            ..HandshakeError::default()
         };
         let call = client.session(ReceiverStream::new(messages));
         let mut down = tokio::time::timeout(ANSWER_TIMEOUT, call)
@@ -424,11 +417,8 @@ impl Session {
                 if change.full && update_unknown_tasks(known, &change, &self.board.all_reports()) {
                     self.save_managers(known);
                 }
-                if !self
-                    .tasks
-                    .apply_assignments(change, known.kept.clone())
-                    .await
-                {
+                let kept = known.kept.clone();
+                if !self.tasks.apply_assignments(change, kept).await {
                     return Err("the worker is stopping".into());
                 }
             }
