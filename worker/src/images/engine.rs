@@ -101,11 +101,9 @@ fn split_repo_and_tag(name: &str) -> Option<(&str, &str)> {
     if name.contains('@') || Digest::parse(name).is_some() {
         return None;
     }
-    let last = name.rfind('/').map_or(0, |at| at + 1);
-    match name.get(last..)?.find(':') {
-        Some(at) => Some((name.get(..last + at)?, name.get(last + at + 1..)?)),
-        None => Some((name, "latest")),
-    }
+    // A colon before the last slash belongs to the registry's port.
+    let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    Some(tagged.unwrap_or((name, "latest")))
 }
 
 /// Counts the leading `layers` that the engine already has and can build on, so they need not be

@@ -49,7 +49,7 @@ const SHARED_ATTEMPTS: u32 = 3;
 const CONFIG_BYTES_MAX: u64 = 8 << 20;
 
 /// Resources of this host that an image fetch uses.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct FetchContext {
     pub client: Arc<Client>,
     pub ids: Arc<ImageIdAliases>,
@@ -402,8 +402,7 @@ async fn download_from_node(
     writer: &mut BlobWriter,
     most: u64,
 ) -> skep_proto::Result<()> {
-    let late =
-        |limit: Duration| Error::new(Code::Timeout, format!("no data received for {limit:?}"));
+    let late = |limit: Duration| Error::timeout(format!("no data received for {limit:?}"));
     let request = ReadPartRequest {
         image_id: id.to_string(),
         digest: digest.to_string(),
@@ -425,7 +424,7 @@ async fn download_from_node(
                 Some(size) if writer.bytes_written() == size => Ok(()),
                 // The source gave up on this host, which was slow to store it. After a timeout it is
                 // asked for the rest.
-                Some(_) => Err(Error::new(Code::Timeout, "the image transfer ended early")),
+                Some(_) => Err(Error::timeout("the image transfer ended early")),
                 None => Err(Error::unavailable("the image transfer ended early")),
             };
         };
@@ -444,18 +443,16 @@ async fn download_from_node(
         if chunk.held {
             patience = EXPORT_MAX;
         }
-        if !chunk.data.is_empty() && size.is_none() {
-            return Err(Error::precondition(
-                "the source node did not report the blob's size",
-            ));
+        if chunk.data.is_empty() {
+            if got.elapsed() > patience {
+                return Err(late(patience));
+            }
+            continue;
         }
-        if !chunk.data.is_empty() {
-            writer.write(chunk.data).await.map_err(broken)?;
-            got = Instant::now();
-            patience = ARRIVAL_MAX;
-        } else if got.elapsed() > patience {
-            return Err(late(patience));
-        }
+        size.ok_or_else(|| Error::precondition("the source node did not report the blob's size"))?;
+        writer.write(chunk.data).await.map_err(broken)?;
+        got = Instant::now();
+        patience = ARRIVAL_MAX;
     }
 }
 

@@ -79,6 +79,7 @@ impl ClusterView {
 }
 
 /// Transfers of images to and from this host.
+#[derive(Debug)]
 pub struct ImageDistributor {
     means: FetchContext,
     fetches: InFlightTransfers,
@@ -90,12 +91,6 @@ pub struct ImageDistributor {
     collector: Option<ImageCollector>,
     /// Image ids by name, for names with a digest, because the engine cannot tag images with those.
     known: Mutex<BTreeMap<String, Digest>>,
-}
-
-impl std::fmt::Debug for ImageDistributor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Images").finish_non_exhaustive()
-    }
 }
 
 impl ImageDistributor {
@@ -156,12 +151,10 @@ impl ImageDistributor {
 
     /// Serves images to the other nodes, and the volumes of `peers`, until it is aborted.
     pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<VolumeTransfers>) {
-        let cleaning = self.means.spool.clone().run_cleanup();
-        let images = self.clone();
         tokio::select! {
-            () = cleaning => {}
-            () = images.collect_garbage() => {}
-            () = serve::serve(self, &peers, listener) => {}
+            () = self.means.spool.clone().run_cleanup() => {}
+            () = self.collect_garbage() => {}
+            () = serve::serve(self.clone(), &peers, listener) => {}
         }
     }
 
@@ -172,11 +165,10 @@ impl ImageDistributor {
         };
         loop {
             tokio::time::sleep(collector.interval()).await;
-            let heard = self.heard.get().cloned();
             let ask = |mut client: ImagesClient<Channel>| async move {
                 client.needed(NeededImagesRequest {}).await
             };
-            if let Some(needed) = query_managers(heard, &self.means.credentials, ask).await {
+            if let Some(needed) = self.query_managers(ask).await {
                 collector.remove_unused(&needed).await;
             }
         }
@@ -194,7 +186,7 @@ impl ImageDistributor {
     /// Fetches a task's image from other nodes. `false`: no node has it, or none knows which image
     /// its name refers to.
     pub async fn fetch_from_peers(
-        &self,
+        self: &Arc<Self>,
         task_id: &str,
         container: &ContainerSpec,
         tell: impl Fn(String),
@@ -210,8 +202,7 @@ impl ImageDistributor {
             // that are sent here for the image wait for it.
             Some(id) => (id, None),
             None => {
-                let heard = self.heard.get().cloned();
-                let found = locate_image(heard, &self.means.credentials, asked.clone()).await;
+                let found = self.locate_image(asked.clone()).await;
                 match found.map(|found| (Digest::parse(&found.image_id), found.sources)) {
                     Some((Some(id), sources)) => (id, Some(sources)),
                     _ => return Ok(false),
@@ -227,10 +218,7 @@ impl ImageDistributor {
         }
         came?;
         // Tags the image so that users find it by name, unless the name is taken.
-        if engine::find_image_id(&self.means.client, name)
-            .await?
-            .is_none()
-        {
+        if !engine_has_image(&self.means.client, name).await? {
             self.tag(&id, name).await?;
             self.cache_image_id(name, id);
         }
@@ -247,26 +235,19 @@ impl ImageDistributor {
     }
 
     fn fetch(
-        &self,
+        self: &Arc<Self>,
         id: &Digest,
         native: bool,
         sources: Option<Vec<ImageSource>>,
         asked: LocateImageRequest,
     ) -> watch::Receiver<Progress> {
-        let means = self.means.clone();
-        let heard = self.heard.get().cloned();
-        self.fetches.join_or_start(id, |progress| {
-            let id = id.clone();
-            async move {
-                let sources = match sources {
-                    Some(sources) => sources,
-                    None => locate_image(heard, &means.credentials, asked)
-                        .await
-                        .map(|found| found.sources)
-                        .unwrap_or_default(),
-                };
-                fetch::fetch(means, id, native, sources, progress).await
-            }
+        let (images, wanted) = (self.clone(), id.clone());
+        self.fetches.join_or_start(id, |progress| async move {
+            let sources = match sources {
+                Some(sources) => sources,
+                None => images.locate_image(asked).await.unwrap_or_default().sources,
+            };
+            fetch::fetch(images.means.clone(), wanted, native, sources, progress).await
         })
     }
 
@@ -331,45 +312,38 @@ impl ImageDistributor {
         }
         known.insert(name.to_owned(), id);
     }
-}
 
-async fn locate_image(
-    heard: Option<ClusterView>,
-    credentials: &Credentials,
-    asked: LocateImageRequest,
-) -> Option<ImageSources> {
-    let ask = |mut client: ImagesClient<Channel>| {
-        let asked = asked.clone();
-        async move { client.locate(asked).await }
-    };
-    query_managers(heard, credentials, ask).await
-}
+    async fn locate_image(&self, asked: LocateImageRequest) -> Option<ImageSources> {
+        let ask = |mut client: ImagesClient<Channel>| {
+            let asked = asked.clone();
+            async move { client.locate(asked).await }
+        };
+        self.query_managers(ask).await
+    }
 
-/// Asks the leader first, then the other managers in turn.
-async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
-    heard: Option<ClusterView>,
-    credentials: &Credentials,
-    ask: impl Fn(ImagesClient<Channel>) -> F,
-) -> Option<T> {
-    let heard = heard?;
-    let leader = heard.session.borrow().connected_to.clone();
-    let managers = heard.managers.borrow().clone();
-    let mut addrs: Vec<String> = managers.into_iter().map(|m| m.addr).collect();
-    addrs.retain(|addr| Some(addr) != leader.as_ref());
-    for addr in leader.into_iter().chain(addrs) {
-        let trust = ClientTlsMode::Credentials(credentials.clone());
-        let client = ImagesClient::new(dial_lazy(&addr, &trust, &dial_options()));
-        match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
-            Ok(Ok(answer)) => return Some(answer.into_inner()),
-            Ok(Err(error)) => {
-                tracing::debug!(%addr, %error, "cannot query a manager for image sources")
-            }
-            Err(_) => {
-                tracing::debug!(%addr, "timed out querying a manager for image sources")
+    /// Asks the leader first, then the other managers in turn.
+    async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        ask: impl Fn(ImagesClient<Channel>) -> F,
+    ) -> Option<T> {
+        let heard = self.heard.get()?;
+        let leader = heard.session.borrow().connected_to.clone();
+        let managers = heard.managers.borrow().clone();
+        let mut addrs: Vec<String> = managers.into_iter().map(|m| m.addr).collect();
+        addrs.retain(|addr| Some(addr) != leader.as_ref());
+        for addr in leader.into_iter().chain(addrs) {
+            let trust = ClientTlsMode::Credentials(self.means.credentials.clone());
+            let client = ImagesClient::new(dial_lazy(&addr, &trust, &dial_options()));
+            match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
+                Ok(Ok(answer)) => return Some(answer.into_inner()),
+                Ok(Err(error)) => {
+                    tracing::debug!(%addr, %error, "cannot ask a manager about images")
+                }
+                Err(_) => tracing::debug!(%addr, "timed out asking a manager about images"),
             }
         }
+        None
     }
-    None
 }
 
 fn progress_message(name: &str, progress: &Progress) -> String {
@@ -393,7 +367,7 @@ pub fn bind_peer_listener(addr: SocketAddr) -> std::io::Result<TcpListener> {
     })
 }
 
-/// Whether the engine has the image with this id.
+/// Whether the engine has an image with this id or name.
 pub async fn engine_has_image(client: &Client, id: &str) -> Result<bool> {
     Ok(engine::find_image_id(client, id).await?.is_some())
 }

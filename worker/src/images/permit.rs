@@ -12,8 +12,8 @@ use skep_proto::{Error, Result};
 use tonic::transport::Channel;
 use tonic::{Code, Response};
 
+use super::ImageDistributor;
 use super::digest::Digest;
-use super::{ImageDistributor, query_managers};
 
 /// Lifetime of a read permission; long, because a large image takes many requests.
 const HOLDS: Duration = Duration::from_secs(600);
@@ -66,8 +66,7 @@ impl ImageDistributor {
             }
         };
         // Asks managers until one agrees, because only the one that pushes an image knows of it.
-        let heard = self.heard.get().cloned();
-        let has_manager = match &heard {
+        let has_manager = match self.heard.get() {
             Some(heard) => heard.knows_any_manager().await,
             None => false,
         };
@@ -76,8 +75,7 @@ impl ImageDistributor {
             let text = "this node has not connected to a manager yet";
             return Err(Error::new(skep_proto::Code::Exhausted, text));
         }
-        let permit = query_managers(heard, &self.means.credentials, ask).await;
-        if permit.is_none() {
+        if self.query_managers(ask).await.is_none() {
             let text = format!("no manager has authorised node {reader} to read image {id}");
             return Err(Error::permission(text));
         }

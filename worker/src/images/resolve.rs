@@ -144,11 +144,10 @@ async fn query_registry(
 
 /// Strips the tag from a name.
 fn strip_tag(reference: &str) -> &str {
-    let last = reference.rfind('/').map_or(0, |at| at + 1);
-    let colon = reference.get(last..).and_then(|name| name.find(':'));
-    colon
-        .and_then(|colon| reference.get(..last + colon))
-        .unwrap_or(reference)
+    match reference.rsplit_once(':') {
+        Some((name, tag)) if !tag.contains('/') => name,
+        _ => reference,
+    }
 }
 
 /// Strips the default registry and namespace, as engines do.

@@ -163,8 +163,8 @@ impl ImagePeer for ImagePeerService {
         self.authorise_manager(&request)?;
         let asked = request.into_inner();
         let id = parse_digest("image_id", &asked.image_id)?;
-        let client = self.images.means.client.clone();
-        let has_it = self.images.means.ids.local_id(&client, &id).await;
+        let means = &self.images.means;
+        let has_it = means.ids.local_id(&means.client, &id).await;
         let (news, answer) = response_channel(WAITING_MAX, PAUSE_MAX);
         let is_missing = has_it.map_err(to_status)?.is_none();
         let (sources, query) = (Some(asked.sources), LocateImageRequest::default());

@@ -76,12 +76,7 @@ impl SpooledBlob {
 
     /// Streams the blob from `offset` to the end, following the writer while it grows.
     pub fn read(self: &Arc<Self>, offset: u64) -> impl Stream<Item = io::Result<Bytes>> + use<> {
-        let start = (
-            self.clone(),
-            self.watch_progress(),
-            None::<Arc<File>>,
-            offset,
-        );
+        let start = (self.clone(), self.watch_progress(), None::<File>, offset);
         try_unfold(start, |(part, mut state, file, offset)| async move {
             let now = state
                 .wait_for(|s| s.written > offset || s.end.is_some())
@@ -96,11 +91,8 @@ impl SpooledBlob {
             }
             let room = usize::try_from(now.written - offset).unwrap_or(CHUNK_BYTES);
             let path = part.path.clone();
-            let read = tokio::task::spawn_blocking(move || -> io::Result<(Arc<File>, Bytes)> {
-                let file = match file {
-                    Some(file) => file,
-                    None => Arc::new(File::open(path)?),
-                };
+            let read = tokio::task::spawn_blocking(move || -> io::Result<(File, Bytes)> {
+                let file = file.map_or_else(|| File::open(path), Ok)?;
                 let mut data = vec![0; room.min(CHUNK_BYTES)];
                 file.read_exact_at(&mut data, offset)?;
                 Ok((file, data.into()))
@@ -205,9 +197,8 @@ impl Spool {
             if let Some(part) = self.find_image_blob(ids, digest).filter(|part| fits(part)) {
                 return part;
             }
-            if added.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
+            // Cannot fail, because `self` has the sender.
+            let _ = added.changed().await;
         }
     }
 

@@ -1,8 +1,7 @@
 //! Scheduled backups on a manager's host: serves the file of one, and tries their destination.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use tokio::process::Command;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::pack::open_nofollow;
 use super::{ChunkWriter, PIECE_BYTES_MAX, PIECES_MAX, disk};
 use crate::runtime::reached::{ContainerStreams, OutputChunk};
 use crate::runtime::{Result, RuntimeError};
@@ -51,9 +51,7 @@ fn open_backup_file(path: &Path) -> io::Result<File> {
     if !is_named || !fs::symlink_metadata(path)?.is_file() {
         return Err(other());
     }
-    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-    let mut options = OpenOptions::new();
-    let mut file = options.read(true).custom_flags(flags.bits()).open(path)?;
+    let mut file = open_nofollow(path, OFlag::empty())?;
     let mut first = [0; ENCRYPTED.len()];
     if !file.metadata()?.is_file() || file.read_exact(&mut first).is_err() || first != ENCRYPTED {
         return Err(other());

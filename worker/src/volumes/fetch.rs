@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
+use skep_proto::Error;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::volume_peer_client::VolumePeerClient;
 use skep_proto::v1::{FetchVolume, FetchedVolume, ReadOfferedVolume, VolumeChunk, WriteVolume};
-use skep_proto::{Code, Error};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -91,7 +91,7 @@ async fn open_stream(
     let opened = tokio::time::timeout(OPEN_TIMEOUT, peer.read(request)).await;
     let late = |_| {
         let text = format!("the source node did not respond within {OPEN_TIMEOUT:?}");
-        Error::new(Code::Timeout, text)
+        Error::timeout(text)
     };
     let chunks = opened.map_err(late)??.into_inner();
     Ok((peer, chunks))

@@ -37,7 +37,7 @@ use prost::Message;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadVolume, Volume, VolumeList, WriteVolume};
 use skep_proto::volumes::COPY_LABEL;
-use tokio::io::{AsyncRead, AsyncReadExt, duplex};
+use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -240,7 +240,7 @@ async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<Contai
     let client = client.clone();
     let done = stream::once(async move {
         let runtime = Handle::current();
-        let input = ChunkReader {
+        let input = BlockingReader {
             runtime: runtime.clone(),
             from: far,
         };
@@ -314,12 +314,12 @@ impl Write for ChunkWriter {
 }
 
 /// Reads what a client sends from a thread that may wait.
-struct ChunkReader<R> {
+struct BlockingReader {
     runtime: Handle,
-    from: R,
+    from: DuplexStream,
 }
 
-impl<R: AsyncRead + Unpin> Read for ChunkReader<R> {
+impl Read for BlockingReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.runtime.block_on(self.from.read(into))
     }

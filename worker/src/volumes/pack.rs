@@ -88,7 +88,7 @@ fn fd_path(folder: &File) -> PathBuf {
 }
 
 /// Opens a file or folder, unless it is a link. Does not wait for the other end of a pipe.
-fn open_nofollow(path: &Path, flag: OFlag) -> io::Result<File> {
+pub fn open_nofollow(path: &Path, flag: OFlag) -> io::Result<File> {
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | flag;
     let mut options = OpenOptions::new();
     options.read(true).custom_flags(flags.bits());

@@ -27,15 +27,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
 
 /// Gives volumes to other nodes and gets them from there, as managers say.
+#[derive(Debug)]
 pub struct VolumeTransfers {
     pub(super) credentials: Credentials,
     offers: Arc<TransferGrants>,
-}
-
-impl std::fmt::Debug for VolumeTransfers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Peers").finish_non_exhaustive()
-    }
 }
 
 impl VolumeTransfers {
