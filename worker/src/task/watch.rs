@@ -14,7 +14,7 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 /// Interval between pings of an engine that sends no events.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reports the engine's events and failures, until the receiver of `inputs` is dropped.
+/// Reports the engine's events and failures, until it is aborted with the event loop.
 pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<TaskLoopInput>) {
     let mut wait = RETRY.0;
     loop {
@@ -22,16 +22,10 @@ pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Task
             Ok(mut events) => {
                 wait = RETRY.0;
                 // The engine does not repeat earlier events, so every container is inspected once.
-                if inputs.send(TaskLoopInput::Engine(None)).await.is_err() {
-                    return;
-                }
+                let _ = inputs.send(TaskLoopInput::Engine(None)).await;
                 loop {
                     match tokio::time::timeout(PING_INTERVAL, events.next()).await {
-                        Ok(Some(event)) => {
-                            if inputs.send(TaskLoopInput::Event(event)).await.is_err() {
-                                return;
-                            }
-                        }
+                        Ok(Some(event)) => drop(inputs.send(TaskLoopInput::Event(event)).await),
                         Ok(None) => break format!("lost the connection to the {}", runtime.name()),
                         Err(_) => {
                             if let Err(error) = runtime.ping().await {
@@ -43,13 +37,8 @@ pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Task
             }
             Err(error) => error.to_string(),
         };
-        if inputs.send(TaskLoopInput::Engine(Some(why))).await.is_err() {
-            return;
-        }
-        tokio::select! {
-            () = tokio::time::sleep(wait) => {}
-            () = inputs.closed() => return,
-        }
+        let _ = inputs.send(TaskLoopInput::Engine(Some(why))).await;
+        tokio::time::sleep(wait).await;
         wait = (wait * 2).min(RETRY.1);
     }
 }

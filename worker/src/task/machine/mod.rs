@@ -102,7 +102,7 @@ pub struct TaskMachine {
     image: ImageState,
     /// Whether a pull has to wait for the leader's registry credentials, which are not on disk.
     auth_withheld: bool,
-    /// Whether the start has to wait for a leader's assignment; see [`fence::needs_leader`].
+    /// Whether the start has to wait for a leader's assignment; see [`fence::needs_leader_to_start`].
     needs_leader: bool,
     /// Reason why a container that still runs counts as failed.
     failure: Option<String>,
@@ -503,29 +503,27 @@ impl TaskMachine {
     }
 
     fn on_error(&mut self, operation: Operation, error: RuntimeError, now_ns: i64) {
+        if let (Operation::Create, RuntimeError::NoSuchImage(why)) = (operation, &error) {
+            if self.image == ImageState::Pulled {
+                self.set_final_state(TaskState::Rejected, "image missing", why.clone(), now_ns);
+            } else {
+                self.image = ImageState::Missing;
+            }
+            return;
+        }
+        // The operation may have succeeded despite the error, so the container is inspected.
+        self.container = KnownContainerState::Unknown;
         match (operation, error) {
-            (_, RuntimeError::Unavailable(why)) => {
-                self.container = KnownContainerState::Unknown;
-                self.schedule_retry(&why, now_ns);
-            }
-            (Operation::Create, RuntimeError::NoSuchImage(why))
-                if self.image == ImageState::Pulled =>
-            {
-                self.set_final_state(TaskState::Rejected, "image missing", why, now_ns);
-            }
-            (Operation::Create, RuntimeError::NoSuchImage(_)) => self.image = ImageState::Missing,
+            (_, RuntimeError::Unavailable(why)) => self.schedule_retry(&why, now_ns),
             // The container is most likely our own, so it is inspected and adopted. Only the first
             // retry is without backoff.
             (Operation::Create, RuntimeError::Conflict(why)) => {
-                self.container = KnownContainerState::Unknown;
                 if self.retries > 0 {
                     self.schedule_retry(&why, now_ns);
                 }
                 self.retries = self.retries.saturating_add(1);
             }
             (Operation::Create | Operation::Pull, error) => {
-                // The operation may have succeeded despite the error, so inspect the container.
-                self.container = KnownContainerState::Unknown;
                 let what = if operation == Operation::Pull {
                     "failed to pull image"
                 } else {
@@ -534,14 +532,10 @@ impl TaskMachine {
                 self.set_final_state(TaskState::Rejected, what, error.to_string(), now_ns);
             }
             (Operation::Start, RuntimeError::Refused(why)) => {
-                self.container = KnownContainerState::Unknown;
                 self.set_final_state(TaskState::Failed, "failed to start container", why, now_ns);
             }
-            (_, RuntimeError::NotFound(_)) => self.container = KnownContainerState::Unknown,
-            (_, error) => {
-                self.container = KnownContainerState::Unknown;
-                self.schedule_retry(&error.to_string(), now_ns);
-            }
+            (_, RuntimeError::NotFound(_)) => {}
+            (_, error) => self.schedule_retry(&error.to_string(), now_ns),
         }
     }
 

@@ -50,7 +50,7 @@ impl TaskMachine {
     }
 
     /// Ends the task without its engine, unless it may still run. `is_alive`: whether its
-    /// [`process`](Self::process) exists, if that is known.
+    /// [process](Self::container_id_and_pid) exists, if that is known.
     pub fn abandon_during_engine_outage(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
         let Some(assignment) = &self.assignment else {
             return;

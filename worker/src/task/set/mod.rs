@@ -64,10 +64,8 @@ impl TasksHandle {
     /// Applies a leader's assignments, in order. Tasks that a full set of assignments lacks are
     /// removed, except for those in `kept`. `false` if the event loop has ended.
     pub async fn apply_assignments(&self, change: Assignments, kept: Vec<String>) -> bool {
-        self.0
-            .send(TaskLoopInput::Assigned(change, kept))
-            .await
-            .is_ok()
+        let input = TaskLoopInput::Assigned(change, kept);
+        self.0.send(input).await.is_ok()
     }
 
     /// Records that no host sends these tasks new connections. `false` if the event loop has
@@ -190,10 +188,7 @@ impl<R: Runtime> TaskLoop<R> {
         loop {
             let left = duration_from_ns(wake.unwrap_or(0).saturating_sub(now_ns()));
             let touched: Vec<String> = tokio::select! {
-                input = self.inputs.recv() => match input {
-                    Some(input) => self.handle_input(input),
-                    None => return,
-                },
+                Some(input) = self.inputs.recv() => self.handle_input(input),
                 Some(finished) = self.operations.join_next() => self.on_operation_done(finished),
                 Some(listed) = self.lists.join_next() => match listed {
                     Ok(listed) => self.apply_container_listing(listed),
