@@ -17,7 +17,7 @@
 //! - `logs`: container logs, streamed on request.
 //! - `reach`: access to containers from elsewhere in the swarm, such as exec, attach and copy.
 //! - `volumes`: volumes of this host, read and written as streams.
-//! - `remnants`: removes containers that this host left behind as an earlier node.
+//! - `leftovers`: removes containers that this host left behind as an earlier node.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_proto::v1::{ManagerPeer, NodeDescription, Notice};
-use skep_proto::{Code, Error, Result, host};
+use skep_proto::{Error, Result, host};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -79,9 +79,9 @@ impl Worker {
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
         runtime.task_socket = task_socket;
-        let remnants = leftovers::run_cleanup(runtime.client(), owner);
-        runtime.set_fallback_auth(config.registry_config.clone());
-        let open = |addr| open_image_service(&config, runtime.client(), addr);
+        runtime.pulls.registry_config = config.registry_config.clone();
+        let client = runtime.client.clone();
+        let open = |addr| open_image_service(&config, client.clone(), addr);
         let images = config.peer_addr.map(open).transpose()?;
         let peers = Arc::new(VolumeTransfers::new(config.credentials.clone()));
         let mut port = 0;
@@ -92,30 +92,25 @@ impl Worker {
         }
         let board = Arc::new(TaskStatusTracker::default());
         runtime.board = Some(board.clone());
-        let client = runtime.client();
         let description = watch::Sender::new(NodeDescription {
             peer_port: port.into(),
             volumes: report::initial_report(&client).await,
             ..NodeDescription::default()
         });
-        let volumes = report::report_volumes(client, description.clone());
+        let volumes = report::report_volumes(client.clone(), description.clone());
         let keys = Keys::open(&config.data_dir, config.credentials.clone());
         let networks = Networks::new(&config.node_id, Some(keys));
-        let (runtime, bridges) = runtime.with_networks(networks.clone());
-        let names = names::run(
-            networks.tables(),
-            networks.subscribe_to_report(),
-            networks.nameservers.clone(),
-            networks.unanswered.clone(),
-            networks.containers.clone(),
-        );
+        let bridges = BridgeNetworks::new(client.clone(), networks.clone(), owner.clone());
+        let bridges = Arc::new(bridges);
+        runtime.bridges = Some(bridges.clone());
+        let names = names::run(networks.clone());
         let runtime = Arc::new(runtime);
         let follow = network::run_reconciler(networks.clone(), bridges.clone());
         let mut worker =
             Self::start_components(config, runtime, networks, board, description).await?;
         worker.others.spawn(follow);
         worker.others.spawn(names);
-        worker.others.spawn(remnants);
+        worker.others.spawn(leftovers::run_cleanup(client, owner));
         worker.others.spawn(volumes);
         worker.bridges = Some(bridges);
         if let Some((images, listener)) = images {
@@ -346,10 +341,9 @@ impl Worker {
             let store = self.store.clone();
             let _ = host::spawn_blocking(move || store.flush()).await;
         };
-        tokio::time::timeout(deadline, ended).await.map_err(|_| {
-            let why = format!("the worker did not stop within {deadline:?}");
-            Error::new(Code::Timeout, why)
-        })
+        tokio::time::timeout(deadline, ended)
+            .await
+            .map_err(|_| Error::timeout(format!("the worker did not stop within {deadline:?}")))
     }
 
     /// Leaves the swarm: stops every container of this node within its grace period, removes it and
@@ -373,7 +367,7 @@ impl Worker {
             if !engine_error.is_empty() {
                 why = format!("{why}: {engine_error}");
             }
-            return Err(Error::new(Code::Timeout, why)
+            return Err(Error::timeout(why)
                 .hint("list them with `docker ps --all --filter label=io.skep.cluster`"));
         }
         if let Some(bridges) = &self.bridges {

@@ -13,8 +13,8 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE};
 use skep_proto::v1::{Way, WayTried, WaysTried};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::port::run_on_new_thread;
 use crate::network::internet_checksum;
+use crate::network::namespace::run_on_new_thread;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for one response. DNS queries and pings are sent twice.
@@ -33,7 +33,7 @@ pub async fn run_connectivity_checks(pid: i64, ways: Vec<Way>) -> Result<WaysTri
             ways.len()
         )));
     }
-    let tried = run_on_new_thread("ways", move || run_checks_in_namespace(pid, &ways)).await?;
+    let tried = run_on_new_thread(move || run_checks_in_namespace(pid, &ways)).await;
     tried.map_err(|e| {
         RuntimeError::Refused(format!(
             "cannot run connectivity checks in the container: {e}"
@@ -104,8 +104,7 @@ fn run_check(way: &Way, resolver: Option<IpAddr>) -> WayTried {
 /// Returns the IPv4 addresses of a name; none if it does not exist.
 fn resolve_name(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
     let resolver = resolver.ok_or_else(|| io::Error::other("the container has no DNS resolver"))?;
-    let unclear = |error: simple_dns::SimpleDnsError| io::Error::other(error.to_string());
-    let question = build_dns_query(name).map_err(unclear)?;
+    let question = build_dns_query(name).map_err(io::Error::other)?;
     let socket = UdpSocket::bind(match resolver {
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
@@ -122,7 +121,7 @@ fn resolve_name(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>>
         }
     }
     let answer = answer.get(..length?).unwrap_or_default();
-    let records = Packet::parse(answer).map_err(unclear)?.answers;
+    let records = Packet::parse(answer).map_err(io::Error::other)?.answers;
     let addrs = records.iter().filter_map(|record| match &record.rdata {
         RData::A(a) => Some(Ipv4Addr::from(a.address).to_string()),
         _ => None,

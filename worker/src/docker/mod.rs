@@ -51,7 +51,7 @@ use crate::engine::{
     event_stream_options,
 };
 use crate::images::{self, ImageDistributor};
-use crate::network::{BridgeNetworks, NetworkEndpoint, Networks};
+use crate::network::{BridgeNetworks, NetworkEndpoint};
 use crate::runtime::reached::ContainerStreams;
 use crate::runtime::{
     ContainerDetails, ContainerLogLine, ContainerOwner, ContainerPhase, CreatedContainer,
@@ -77,12 +77,12 @@ const STOPS_MAX: usize = 1024;
 /// Runs containers on a Docker Engine.
 #[derive(Debug)]
 pub struct DockerRuntime {
-    client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
     owner: ContainerOwner,
     architecture: String,
     /// Swarm networks on this host; `None`: containers join the engine's own networks.
-    bridges: Option<Arc<BridgeNetworks>>,
-    pulls: ActivePulls,
+    pub(crate) bridges: Option<Arc<BridgeNetworks>>,
+    pub(crate) pulls: ActivePulls,
     /// Other nodes, which are asked for images before registries.
     pub(crate) images: Option<Arc<ImageDistributor>>,
     /// Other nodes, to which volumes move.
@@ -123,15 +123,6 @@ impl DockerRuntime {
         }
     }
 
-    /// Connects containers to the swarm's networks, as bridges of this engine.
-    #[must_use]
-    pub(crate) fn with_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<BridgeNetworks>) {
-        let bridges = BridgeNetworks::new(self.client.clone(), networks, self.owner.clone());
-        let bridges = Arc::new(bridges);
-        self.bridges = Some(bridges.clone());
-        (self, bridges)
-    }
-
     /// Returns the networks that a task's container joins; none: the engine's default one.
     async fn task_network_endpoints(
         &self,
@@ -143,16 +134,6 @@ impl DockerRuntime {
         };
         joined.extend(spec::requested_engine_networks(assignment));
         Ok(joined)
-    }
-
-    /// Sets the Docker configuration whose registry credentials are the fallback for pulls.
-    pub(crate) fn set_fallback_auth(&mut self, config: Option<PathBuf>) {
-        self.pulls = ActivePulls::new(config);
-    }
-
-    /// Returns the client of the engine.
-    pub(crate) fn client(&self) -> Arc<Client> {
-        self.client.clone()
     }
 
     fn own_container_filters(&self) -> HashMap<&'static str, Vec<String>> {
@@ -378,12 +359,9 @@ impl Runtime for DockerRuntime {
         let bridges = bridges.filter(|_| !assignment.addresses.is_empty());
         if let Some(bridges) = bridges {
             // Old engines accept only one network at creation, so the others follow here.
-            let further = self
-                .task_network_endpoints(assignment)
-                .await?
-                .into_iter()
-                .skip(1);
-            bridges.connect_networks(id, further.collect()).await?;
+            let all = self.task_network_endpoints(assignment).await?;
+            let further = all.into_iter().skip(1).collect();
+            bridges.connect_networks(id, further).await?;
         }
         self.bind_mount_subpaths(id, assignment).await?;
         let give_up_at = Instant::now() + LET_GO_TIMEOUT;

@@ -197,27 +197,25 @@ impl HealthProbes {
             return;
         };
         let mut running = self.running.lock();
-        running.retain(|_, probe| !probe.work.is_finished());
+        // A container that was started again has another process, and gets a new check.
+        running.retain(|id, probe| {
+            !probe.work.is_finished() && (*id != view.id || probe.pid == view.pid)
+        });
         if view.phase != ContainerPhase::Running {
             running.remove(&view.id);
             return;
         }
-        let known = running.get(&view.id).filter(|probe| probe.pid == view.pid);
-        let latest = known.map(|probe| probe.latest.clone());
-        let latest = latest.unwrap_or_else(|| {
+        let probe = running.entry(view.id.clone()).or_insert_with(|| {
             let latest = LatestProbeResult::new(Mutex::new((Health::Starting, String::new())));
             let (task_id, changes) = (view.task_id.clone(), self.changes.clone());
             let work = run_checks(check, view.pid, latest.clone(), task_id, changes);
-            let probe = Probe {
+            Probe {
                 pid: view.pid,
-                latest: latest.clone(),
+                latest,
                 work: AbortOnDropHandle::new(tokio::spawn(work)),
-            };
-            running.insert(view.id.clone(), probe);
-            latest
+            }
         });
-        let latest = latest.lock();
-        (view.health, view.health_output) = latest.clone();
+        (view.health, view.health_output) = probe.latest.lock().clone();
         if is_paused && view.health == Health::Unhealthy {
             // It cannot answer, for example while its volumes are copied.
             view.health = Health::Healthy;

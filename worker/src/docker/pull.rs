@@ -25,22 +25,15 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 const PULL_MAX: Duration = Duration::from_secs(3600);
 
 /// Pulls in progress.
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default)]
 pub struct ActivePulls {
-    /// Docker's configuration with this host's own registry credentials.
-    own: Option<PathBuf>,
+    /// Docker's configuration with this host's own registry credentials, which are the fallback.
+    pub registry_config: Option<PathBuf>,
     /// Keyed by image name and credentials.
     under_way: InFlightTransfers<(String, String)>,
 }
 
 impl ActivePulls {
-    /// Starts without pulls. The registry credentials in Docker's configuration at `own` are the
-    /// fallback.
-    pub fn new(own: Option<PathBuf>) -> Self {
-        let under_way = InFlightTransfers::default();
-        Self { own, under_way }
-    }
-
     /// Pulls `image`, or joins a pull of it that is in progress with the same credentials.
     /// `auth` is the base64 JSON of Docker's `X-Registry-Auth`. The pull is aborted once nobody
     /// waits for it.
@@ -53,7 +46,8 @@ impl ActivePulls {
     ) -> Result<()> {
         let credentials = parse_credentials(auth)?;
         let key = (image.to_owned(), auth.to_owned());
-        let (client, name, own) = (client.clone(), image.to_owned(), self.own.clone());
+        let (client, name) = (client.clone(), image.to_owned());
+        let own = self.registry_config.clone();
         let pull = self.under_way.join_or_start(&key, |state| async move {
             pull_with_fallback_auth(&client, &name, credentials, own.as_deref(), &state).await
         });
@@ -146,12 +140,10 @@ async fn pull_once(
                 };
                 state.send_if_modified(|now| replace(&mut now.detail, detail) != now.detail);
             }
-            Ok(Some(Err(error))) => {
-                return Err(match client.convert_error(error) {
-                    RuntimeError::Unavailable(why) => RuntimeError::Unavailable(why),
-                    other => failed(other.to_string()),
-                });
-            }
+            Ok(Some(Err(error))) => match client.convert_error(error) {
+                error @ RuntimeError::Unavailable(_) => return Err(error),
+                other => return Err(failed(other.to_string())),
+            },
             Err(_) if Instant::now() >= end => {
                 return Err(failed(format!("timed out after {} s", PULL_MAX.as_secs())));
             }

@@ -148,14 +148,11 @@ async fn read_body(body: Incoming) -> Bytes {
 
 /// Streams the body of a response.
 pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<OutputChunk>> {
-    stream::try_unfold(body.into_data_stream(), |mut chunks| async move {
-        let next = chunks.next().await.transpose();
-        next.map(|data| data.map(|data| (OutputChunk::stdout(data), chunks)))
-            .map_err(|error| {
-                RuntimeError::Unavailable(format!("lost the connection to the engine: {error}"))
-            })
-    })
-    .boxed()
+    let lost = |error: hyper::Error| {
+        RuntimeError::Unavailable(format!("lost the connection to the engine: {error}"))
+    };
+    let convert = move |data: Result<Bytes, _>| data.map(OutputChunk::stdout).map_err(lost);
+    body.into_data_stream().map(convert).boxed()
 }
 
 /// Streams the output of a terminal or a port.

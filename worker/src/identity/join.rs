@@ -151,10 +151,9 @@ async fn fetch_root_certificate(
     let root_pem = response.into_inner().cert_pem;
     let got = root_digest(&root_pem);
     if got != digest {
-        return Err(Error::new(
-            Code::Precondition,
-            format!("remote CA does not match fingerprint. Expected: {digest}, got: {got}"),
-        )
+        return Err(Error::precondition(format!(
+            "remote CA does not match fingerprint. Expected: {digest}, got: {got}"
+        ))
         .hint(
             "the address belongs to another swarm, or the token predates a root CA rotation: on a \
              manager, `skep swarm join-token worker` (or `manager`) prints the right command; if \
@@ -165,8 +164,7 @@ async fn fetch_root_certificate(
 }
 
 fn timeout_error() -> Error {
-    let why = "connected, but timed out waiting for a response";
-    Error::new(Code::Timeout, why)
+    Error::timeout("connected, but timed out waiting for a response")
 }
 
 fn complete_join(key: &KeyAndCsr, response: IssueResponse) -> Result<JoinOutcome> {

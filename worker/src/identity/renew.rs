@@ -323,7 +323,7 @@ impl RenewalLoop {
     ) -> Result<IssueResponse> {
         let options = DialOptions::default();
         let csr_pem = key.csr_pem.clone();
-        let late = |_| Error::new(Code::Timeout, "the certificate request timed out");
+        let late = |_| Error::timeout("the certificate request timed out");
         let response = if has_expired {
             // The certificate opens no connection any more, so its key signs the request.
             let signature = self.credentials.sign_renewal(&csr_pem);

@@ -37,9 +37,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const FORGET_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
-/// Warning when stale connections remain.
-const UNFORGOTTEN: &str = "cannot delete stale conntrack entries: clients that reuse their source port may not reach \
-     services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
 pub async fn run_reconciler(networks: Arc<Networks>, bridges: Arc<BridgeNetworks>) {
@@ -334,10 +331,11 @@ impl Reconciler {
         let stale = std::mem::take(&mut self.stale);
         let forgotten =
             tokio::task::spawn_blocking(move || conntrack::delete_stale_entries(&stale)).await;
-        match forgotten {
-            Ok(Ok(count)) => tracing::debug!(count, "deleted stale conntrack entries"),
-            Ok(Err(error)) => tracing::warn!(%error, "{UNFORGOTTEN}"),
-            Err(error) => tracing::warn!(%error, "{UNFORGOTTEN}"),
+        match forgotten.map_err(std::io::Error::other).flatten() {
+            Ok(count) => tracing::debug!(count, "deleted stale conntrack entries"),
+            Err(error) => tracing::warn!(%error,
+                "cannot delete stale conntrack entries: clients that reuse their source port may \
+                 not reach services that have changed"),
         }
     }
 }

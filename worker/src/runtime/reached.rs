@@ -49,7 +49,7 @@ impl ContainerStreams {
 
 impl std::fmt::Debug for ContainerStreams {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Contact").finish_non_exhaustive()
+        f.debug_struct("ContainerStreams").finish_non_exhaustive()
     }
 }
 

@@ -336,11 +336,8 @@ pub async fn run_script(program: &str, args: &[&str], script: &str) -> Result<()
 
 /// Adds the IPv6 proxy neighbour entries of a new bridge.
 pub async fn add_proxy_neighbours(paths: &routes::RoutingEntries) -> Result<(), String> {
-    run_batches(routes::commands_to_add(
-        &routes::RoutingEntries::new(),
-        paths,
-    ))
-    .await
+    let none = routes::RoutingEntries::new();
+    run_batches(routes::commands_to_add(&none, paths)).await
 }
 
 /// Runs a program, and returns its output if it succeeds.
@@ -381,10 +378,10 @@ pub async fn run_and_capture_output(
         if let Some(process) = child.id() {
             notifications::register_child_process(process);
         }
-        let mut stdin = child.stdin.take();
+        let stdin = child.stdin.take();
         // Reads and writes concurrently, so that neither side waits for the other.
-        let write = async {
-            if let Some(mut stdin) = stdin.take() {
+        let write = async move {
+            if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
         };

@@ -65,15 +65,12 @@ impl Namespace {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (done, result) = oneshot::channel();
         let file = self.0.clone();
-        // A thread of its own, because it stays in the namespace.
-        let thread = std::thread::Builder::new().name("netns".to_owned());
-        thread.spawn(move || {
-            let entered = setns(&*file, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
-            let _ = done.send(entered.and_then(|()| work()));
-        })?;
-        result.await.map_err(io::Error::other)?
+        let entered = move || {
+            setns(&*file, CloneFlags::CLONE_NEWNET)?;
+            work()
+        };
+        run_on_new_thread(entered).await
     }
 
     /// Redirects queries for the engine's resolver to [`RELAY`]. Idempotent.
@@ -92,6 +89,16 @@ impl Namespace {
             .await?;
         Ok(())
     }
+}
+
+/// Runs `work` on a new thread, because a thread stays in a network namespace that it has entered.
+pub async fn run_on_new_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (done, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("netns".to_owned());
+    thread.spawn(move || drop(done.send(work())))?;
+    result.await.map_err(io::Error::other)?
 }
 
 /// Returns the nftables script. Its NAT chain runs just before the engine's. Once the kernel refuses

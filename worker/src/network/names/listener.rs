@@ -7,7 +7,7 @@ use std::time::Duration;
 use simple_dns::RCODE;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::index::QuerySource;
@@ -35,10 +35,6 @@ const WAITING_MAX: usize = 4_096;
 const UDP: &str = "UDP";
 const TCP: &str = "TCP";
 
-/// Answers DNS queries on one address of one network until it is dropped.
-#[derive(Debug)]
-pub struct Listener(#[expect(dead_code, reason = "aborts its tasks on drop")] JoinSet<()>);
-
 /// Answers the queries that arrive at a socket.
 pub trait Resolver: Send + Sync + 'static {
     /// Answers a UDP query without waiting; [`Reply::Forward`] leaves it to [`Self::resolve_query`].
@@ -60,35 +56,34 @@ pub(super) struct NetworkResolver {
     shared: Arc<DnsServerState>,
 }
 
-impl Listener {
-    /// Starts to listen. Retries until the address can be bound; it need not exist yet.
-    pub fn start(
-        network: String,
-        addr: SocketAddr,
-        shared: Arc<DnsServerState>,
-        faults: watch::Sender<ListenerErrors>,
-    ) -> Self {
-        let resolver = Arc::new(NetworkResolver::new(network, shared));
-        let mut both = JoinSet::new();
-        both.spawn({
-            let (resolver, faults) = (resolver.clone(), faults.clone());
-            async move {
-                let socket = bind_with_retry((addr, UDP), &faults).await;
-                match UdpSocket::from_std(socket.into()) {
-                    Ok(socket) => serve_udp(resolver, Arc::new(socket)).await,
-                    Err(error) => report_bind_error(&faults, (addr, UDP), Some(&error)),
-                }
+/// Answers DNS queries on one address of one network, until the result is dropped. Retries until the
+/// address can be bound; it need not exist yet.
+pub(super) fn start(
+    network: String,
+    addr: SocketAddr,
+    shared: Arc<DnsServerState>,
+    faults: watch::Sender<ListenerErrors>,
+) -> JoinSet<()> {
+    let resolver = Arc::new(NetworkResolver::new(network, shared));
+    let mut both = JoinSet::new();
+    both.spawn({
+        let (resolver, faults) = (resolver.clone(), faults.clone());
+        async move {
+            let socket = bind_with_retry((addr, UDP), &faults).await;
+            match UdpSocket::from_std(socket.into()) {
+                Ok(socket) => serve_udp(resolver, Arc::new(socket)).await,
+                Err(error) => report_bind_error(&faults, (addr, UDP), Some(&error)),
             }
-        });
-        both.spawn(async move {
-            let socket = bind_with_retry((addr, TCP), &faults).await;
-            match TcpListener::from_std(socket.into()) {
-                Ok(listener) => serve_tcp(resolver, listener).await,
-                Err(error) => report_bind_error(&faults, (addr, TCP), Some(&error)),
-            }
-        });
-        Self(both)
-    }
+        }
+    });
+    both.spawn(async move {
+        let socket = bind_with_retry((addr, TCP), &faults).await;
+        match TcpListener::from_std(socket.into()) {
+            Ok(listener) => serve_tcp(resolver, listener).await,
+            Err(error) => report_bind_error(&faults, (addr, TCP), Some(&error)),
+        }
+    });
+    both
 }
 
 /// Answers UDP queries until it is aborted.
@@ -128,13 +123,12 @@ pub async fn serve_udp(resolver: Arc<impl Resolver>, socket: Arc<UdpSocket>) {
 
 /// Answers TCP connections until it is aborted.
 pub async fn serve_tcp(resolver: Arc<impl Resolver>, listener: TcpListener) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = room.clone().acquire_owned().await else {
-            return;
-        };
+        if connections.len() >= CONNECTIONS_MAX {
+            connections.join_next().await;
+        }
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -144,10 +138,7 @@ pub async fn serve_tcp(resolver: Arc<impl Resolver>, listener: TcpListener) {
             }
         };
         let resolver = resolver.clone();
-        connections.spawn(async move {
-            serve_connection(&*resolver, stream, from.ip()).await;
-            drop(permit);
-        });
+        connections.spawn(async move { serve_connection(&*resolver, stream, from.ip()).await });
     }
 }
 

@@ -26,10 +26,10 @@ use skep_proto::v1::NetworkReport;
 use tokio::sync::watch;
 
 use self::index::NameIndex;
-use self::listener::Listener;
 pub use self::nameservers::Nameservers;
 use self::relay::RelayRegistry;
 use self::upstream::UpstreamResolvers;
+use crate::network::Networks;
 use crate::network::tables::Tables;
 use crate::runtime::RESOLV_CONF;
 
@@ -52,16 +52,13 @@ struct DnsServerState {
 }
 
 /// Serves DNS on the gateway address of each network, as networks come and go, until it is aborted.
-/// Reports the addresses that cannot be served in `faults`.
-pub async fn run(
-    tables: watch::Receiver<Tables>,
-    report: watch::Receiver<NetworkReport>,
-    nameservers: Arc<Nameservers>,
-    faults: watch::Sender<ListenerErrors>,
-    containers: Arc<RelayRegistry>,
-) {
-    let beyond = (UpstreamResolvers::new(RESOLV_CONF.into()), nameservers);
-    serve((tables, report), beyond, faults, containers, PORT).await;
+/// Reports the addresses that cannot be served in [`Networks::unanswered`].
+pub async fn run(networks: Arc<Networks>) {
+    let state = (networks.tables(), networks.subscribe_to_report());
+    let upstream = UpstreamResolvers::new(RESOLV_CONF.into());
+    let resolvers = (upstream, networks.nameservers.clone());
+    let faults = networks.unanswered.clone();
+    serve(state, resolvers, faults, networks.containers.clone(), PORT).await;
 }
 
 /// Error messages by the address and protocol that they concern.
@@ -94,7 +91,7 @@ async fn serve_gateways(
     faults: watch::Sender<ListenerErrors>,
     port: u16,
 ) {
-    let mut listeners: BTreeMap<(String, SocketAddr), Listener> = BTreeMap::new();
+    let mut listeners = BTreeMap::<(String, SocketAddr), _>::new();
     loop {
         let now = tables.borrow_and_update().clone();
         let wanted = gateway_addrs(&now, port);
@@ -110,7 +107,7 @@ async fn serve_gateways(
         });
         for at in wanted {
             listeners.entry(at).or_insert_with_key(|(network, addr)| {
-                Listener::start(network.clone(), *addr, shared.clone(), faults.clone())
+                listener::start(network.clone(), *addr, shared.clone(), faults.clone())
             });
         }
         if tables.changed().await.is_err() {

@@ -95,13 +95,13 @@ pub fn commands_to_add(has: &RoutingEntries, want: &RoutingEntries) -> CommandBa
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
-    CommandBatches::new(new, set_entry_command)
+    CommandBatches::new(new, Action::Set)
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
 pub fn commands_to_remove(has: &RoutingEntries, want: &RoutingEntries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
-    CommandBatches::new(gone, remove_entry_command)
+    CommandBatches::new(gone, Action::Remove)
 }
 
 /// Batch commands by program, one per line.
@@ -118,7 +118,7 @@ pub struct CommandBatches {
 impl CommandBatches {
     fn new<'a>(
         entries: impl Iterator<Item = (&'a RoutingEntryKey, &'a String)>,
-        command: fn(&RoutingEntryKey, &str) -> String,
+        action: Action,
     ) -> Self {
         let mut lines = Self::default();
         for (place, value) in entries {
@@ -127,7 +127,7 @@ impl CommandBatches {
                 (_, Family::V4) => &mut lines.ip,
                 (_, Family::V6) => &mut lines.ip6,
             };
-            text.push_str(&command(place, value));
+            text.push_str(&entry_command(action, place, value));
             text.push('\n');
         }
         lines
@@ -146,71 +146,49 @@ const BARRED: u32 = MARKS;
 /// Metric of the [`RoutingEntryKey::Unreachable`] routes; any other route to the subnet has precedence.
 const KEPT_METRIC: u32 = 4_000_000;
 
-fn set_entry_command(place: &RoutingEntryKey, value: &str) -> String {
-    match place {
-        RoutingEntryKey::FdbEntry(mac) => {
+/// Change of a routing entry.
+#[derive(Clone, Copy, PartialEq)]
+enum Action {
+    Set,
+    Remove,
+}
+
+/// Returns the `ip` or `bridge` command that sets or removes an entry.
+fn entry_command(action: Action, key: &RoutingEntryKey, value: &str) -> String {
+    use RoutingEntryKey as K;
+    let set = action == Action::Set;
+    // Rules cannot be replaced.
+    let (verb, rule_verb) = if set {
+        ("replace", "add")
+    } else {
+        ("del", "del")
+    };
+    let route = |spec: String| format!("route {verb} {spec} proto {PROTOCOL}");
+    let rule = |spec: String| format!("rule {rule_verb} pref {spec} protocol {PROTOCOL}");
+    let bits = key.family().addr_bits();
+    match key {
+        K::FdbEntry(mac) if set => {
             format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent")
         }
-        RoutingEntryKey::Neighbour(addr) => {
+        K::FdbEntry(mac) => format!("fdb del {mac} dev {TUNNEL} self"),
+        K::Neighbour(addr) if set => {
             format!("neigh replace {addr} lladdr {value} dev {TUNNEL} nud permanent")
         }
-        RoutingEntryKey::MarkRoute(_, mark) => {
-            format!("route replace default via {value} onlink table {mark} proto {PROTOCOL}")
-        }
-        RoutingEntryKey::TaskRoute(addr) => {
-            let bits = Family::from_addr(addr).addr_bits();
-            format!("route replace {addr}/{bits} via {value} onlink proto {PROTOCOL}")
-        }
-        RoutingEntryKey::ProxyNeighbour(addr) => format!("neigh replace proxy {addr} dev {value}"),
-        RoutingEntryKey::Blackhole(_) | RoutingEntryKey::Unreachable(_) => {
-            format!("route replace {}", reject_route_spec(place))
-        }
-        _ => format!("rule add {}", rule_spec(place)),
+        K::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
+        K::ProxyNeighbour(addr) => format!("neigh {verb} proxy {addr} dev {value}"),
+        K::MarkRoute(_, mark) if set => route(format!("default via {value} onlink table {mark}")),
+        K::MarkRoute(_, mark) => route(format!("default table {mark}")),
+        K::TaskRoute(addr) if set => route(format!("{addr}/{bits} via {value} onlink")),
+        K::TaskRoute(addr) => route(format!("{addr}/{bits}")),
+        K::Blackhole(subnet) => route(format!("blackhole {subnet} table {BARRED}")),
+        K::Unreachable(subnet) => route(format!("unreachable {subnet} metric {KEPT_METRIC}")),
+        K::UnencryptedRule(_) => rule(format!("{GUARDED} iif {TUNNEL} lookup {BARRED}")),
+        K::MarkRule(_, mark) => rule(format!("{MARKED} fwmark {mark} lookup {mark}")),
+        K::UnmarkedRule(_) => rule(format!(
+            "{UNMARKED} not fwmark {MARKS}/{MARKS_MASK} goto {OTHERS}"
+        )),
+        K::UnmarkedTarget(_) => rule(format!("{OTHERS} nop")),
     }
-}
-
-fn remove_entry_command(place: &RoutingEntryKey, value: &str) -> String {
-    match place {
-        RoutingEntryKey::FdbEntry(mac) => format!("fdb del {mac} dev {TUNNEL} self"),
-        RoutingEntryKey::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
-        RoutingEntryKey::MarkRoute(_, mark) => {
-            format!("route del default table {mark} proto {PROTOCOL}")
-        }
-        RoutingEntryKey::TaskRoute(addr) => {
-            let bits = Family::from_addr(addr).addr_bits();
-            format!("route del {addr}/{bits} proto {PROTOCOL}")
-        }
-        RoutingEntryKey::ProxyNeighbour(addr) => format!("neigh del proxy {addr} dev {value}"),
-        RoutingEntryKey::Blackhole(_) | RoutingEntryKey::Unreachable(_) => {
-            format!("route del {}", reject_route_spec(place))
-        }
-        _ => format!("rule del {}", rule_spec(place)),
-    }
-}
-
-fn reject_route_spec(place: &RoutingEntryKey) -> String {
-    let what = match place {
-        RoutingEntryKey::Blackhole(subnet) => format!("blackhole {subnet} table {BARRED}"),
-        RoutingEntryKey::Unreachable(subnet) => {
-            format!("unreachable {subnet} metric {KEPT_METRIC}")
-        }
-        _ => String::new(),
-    };
-    format!("{what} proto {PROTOCOL}")
-}
-
-fn rule_spec(place: &RoutingEntryKey) -> String {
-    let what = match place {
-        RoutingEntryKey::UnencryptedRule(_) => {
-            format!("pref {GUARDED} iif {TUNNEL} lookup {BARRED}")
-        }
-        RoutingEntryKey::MarkRule(_, mark) => format!("pref {MARKED} fwmark {mark} lookup {mark}"),
-        RoutingEntryKey::UnmarkedRule(_) => {
-            format!("pref {UNMARKED} not fwmark {MARKS}/{MARKS_MASK} goto {OTHERS}")
-        }
-        _ => format!("pref {OTHERS} nop"),
-    };
-    format!("{what} protocol {PROTOCOL}")
 }
 
 /// Returns the queries for `ip -batch`, or with IPv6 for `ip -6 -batch`; `bridge fdb show dev

@@ -4,7 +4,7 @@
 //! WireGuard device only (link-local ones, each derived from a key). The kernel itself sends the
 //! tunnel's packets through that device and no other, accepts them from no other, and removes the
 //! tunnel with the device: this depends on no firewall rule and no module. Without the device a
-//! network has no route to other hosts (`EntryKey::Unreachable`).
+//! network has no route to other hosts (`RoutingEntryKey::Unreachable`).
 
 mod config;
 mod device;
@@ -99,9 +99,9 @@ impl Wireguard {
         here: &LocalHostSettings,
         look: bool,
     ) -> bool {
-        if self.keys.is_none() {
+        let Some(keys) = &mut self.keys else {
             return false;
-        }
+        };
         let is_wanted = tables.networks.values().any(|network| network.encrypted);
         let is_known = match &self.applied {
             Some(applied) => {
@@ -112,8 +112,12 @@ impl Wireguard {
         if is_known && !look && self.status.borrow().is_some() {
             return false;
         }
+        let own = tables.peers.get(self.node_id.as_str());
+        let announced = own.and_then(|peer| peer.encryption.as_ref());
+        let renewed = keys.renew(announced, Instant::now()).await;
+        let mut encryption = keys.public_keys();
         let was_up = self.is_up();
-        let done = match self.renew_keys(tables).await {
+        let done = match renewed {
             Ok(()) if is_wanted => self.configure(tables, here).await,
             Ok(()) => self.tear_down().await,
             Err(why) => Err(why),
@@ -124,23 +128,11 @@ impl Wireguard {
             self.life = None;
         }
         let why = done.err().unwrap_or_default();
-        let encryption = self.keys.as_ref().map(|keys| Encryption {
-            error: why.clone(),
-            ..keys.public_keys()
-        });
-        if send_if_changed(&self.status, encryption) && !why.is_empty() {
+        encryption.error.clone_from(&why);
+        if send_if_changed(&self.status, Some(encryption)) && !why.is_empty() {
             tracing::info!(%why, "encrypted networks are not available on this host");
         }
         was_up != self.is_up() || is_new
-    }
-
-    async fn renew_keys(&mut self, tables: &Tables) -> Result<(), String> {
-        let own = tables.peers.get(self.node_id.as_str());
-        let announced = own.and_then(|peer| peer.encryption.as_ref());
-        match &mut self.keys {
-            Some(keys) => keys.renew(announced, Instant::now()).await,
-            None => Err("this host has no WireGuard keys".to_owned()),
-        }
     }
 
     async fn configure(
