@@ -11,7 +11,7 @@
 //! - `engine`: the client of that engine.
 //! - `network`: endpoints, routes, encryption and DNS of the swarm's networks.
 //! - `files`: secrets and configs, in memory only.
-//! - `store`: state that survives a restart of the agent.
+//! - `store`: state that survives a restart of the daemon.
 //! - `images`: image transfers between nodes.
 //! - `measure`: resource use of the host and its tasks.
 //! - `logs`: container logs, streamed on request.

@@ -18,18 +18,18 @@ use crate::network::namespace::run_on_new_thread;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for one response. DNS queries and pings are sent twice.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum concurrent network checks, and maximum checks per request.
-const AT_ONCE: usize = 32;
-const WAYS_MAX: usize = 512;
+const CONCURRENCY: usize = 32;
+const CHECKS_MAX: usize = 512;
 /// Size of a ping's IPv4 and ICMP headers, in bytes.
 const ECHO_HEADERS: usize = 20 + 8;
 
 /// Runs all network checks, each from the network of the process `pid` or from this host's.
 pub async fn run_connectivity_checks(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
-    if ways.len() > WAYS_MAX {
+    if ways.len() > CHECKS_MAX {
         return Err(RuntimeError::Refused(format!(
-            "cannot run {} connectivity checks at once: the limit is {WAYS_MAX}",
+            "cannot run {} connectivity checks at once: the limit is {CHECKS_MAX}",
             ways.len()
         )));
     }
@@ -56,7 +56,7 @@ fn run_checks_in_namespace(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
         }
         let these = ways.iter().zip(&mut tried);
         let mut these: Vec<_> = these.filter(|(way, _)| way.host == from_host).collect();
-        for some in these.chunks_mut(AT_ONCE) {
+        for some in these.chunks_mut(CONCURRENCY) {
             std::thread::scope(|scope| {
                 for (way, tried) in some {
                     scope.spawn(move || **tried = run_check(way, resolver));
@@ -75,7 +75,7 @@ fn run_check(way: &Way, resolver: Option<IpAddr>) -> WayTried {
         Err(_) => Err(io::Error::other(format!("{text:?} is not an IP address"))),
         Ok(addr) => match u16::try_from(way.port) {
             Ok(0) => ping(addr, usize::try_from(way.bytes).unwrap_or(0)),
-            Ok(port) => TcpStream::connect_timeout(&(addr, port).into(), ANSWER_TIMEOUT).map(drop),
+            Ok(port) => TcpStream::connect_timeout(&(addr, port).into(), REPLY_TIMEOUT).map(drop),
             Err(_) => Err(io::Error::other(format!("invalid port {}", way.port))),
         }
         .map(|()| Vec::new()),
@@ -109,7 +109,7 @@ fn resolve_name(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>>
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
     })?;
-    socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
     socket.connect((resolver, 53))?;
     let mut answer = vec![0; 4096];
     let mut length = Err(ErrorKind::TimedOut.into());
@@ -156,7 +156,7 @@ fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
             packet.splice(2..4, sum.to_be_bytes());
         }
         (&socket).write_all(&packet)?;
-        let until = Instant::now() + ANSWER_TIMEOUT;
+        let until = Instant::now() + REPLY_TIMEOUT;
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {

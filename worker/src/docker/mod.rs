@@ -66,8 +66,8 @@ const IN_USE: &str = "Address already in use";
 /// Engine's error text for a bind mount whose source does not exist.
 const SOURCE_MISSING: &str = "bind source path does not exist: ";
 /// How long to wait for the engine to release the address of a container that has exited.
-const LET_GO_TIMEOUT: Duration = Duration::from_secs(5);
-const LET_GO_POLL: Duration = Duration::from_millis(100);
+const ADDR_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const ADDR_RELEASE_POLL: Duration = Duration::from_millis(100);
 /// Timeout of a stop beyond its grace period.
 const STOP_TIMEOUT_EXTRA: Duration = Duration::from_secs(30);
 /// Maximum concurrent stops. High, because a stop mostly waits for its grace period, and the
@@ -364,7 +364,7 @@ impl Runtime for DockerRuntime {
             bridges.connect_networks(id, further).await?;
         }
         self.bind_mount_subpaths(id, assignment).await?;
-        let give_up_at = Instant::now() + LET_GO_TIMEOUT;
+        let give_up_at = Instant::now() + ADDR_RELEASE_TIMEOUT;
         loop {
             let _turn = acquire_permit(&self.acts).await?;
             let start =
@@ -376,7 +376,7 @@ impl Runtime for DockerRuntime {
                 started => break started?,
             }
             drop(_turn);
-            tokio::time::sleep(LET_GO_POLL).await;
+            tokio::time::sleep(ADDR_RELEASE_POLL).await;
         }
         match bridges {
             Some(bridges) => bridges.on_container_started().await,

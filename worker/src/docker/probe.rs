@@ -1,7 +1,7 @@
 //! Health checks that this host makes itself: connections to a port of a container, which needs no
 //! program for them. The engine only knows checks that run in the container.
 //!
-//! The check is a label of its container, so it goes on when this agent is restarted.
+//! The check is a label of its container, so it goes on when this daemon is restarted.
 
 use std::collections::HashMap;
 use std::path::Path;

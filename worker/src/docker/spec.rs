@@ -24,7 +24,7 @@ use crate::runtime::template::{self, Context, expand};
 use crate::runtime::{ContainerOwner, Result, RuntimeError, task_name, task_name_without_id};
 
 /// Beginning of a network mode that names a container, whose network namespace is joined.
-pub const OF_CONTAINER: &str = "container:";
+pub const CONTAINER_MODE_PREFIX: &str = "container:";
 
 /// Request to create a container.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ pub fn requested_engine_networks(assignment: &Assignment) -> impl Iterator<Item 
     let asked = spec.flat_map(|spec| &spec.networks);
     let own = asked.filter(|a| {
         ["host", "bridge", "none"].contains(&a.network.as_str())
-            || a.network.starts_with(OF_CONTAINER)
+            || a.network.starts_with(CONTAINER_MODE_PREFIX)
     });
     own.map(|attachment| NetworkEndpoint {
         network: attachment.network.clone(),

@@ -1,5 +1,5 @@
 //! In-memory folder (tmpfs) for tasks' secrets and configs, with a subfolder per task. It stays
-//! mounted while the agent restarts, because containers use its files.
+//! mounted while the daemon restarts, because containers use its files.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};

@@ -30,7 +30,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(900);
 /// Maximum chunks buffered between the engine and the disk.
 const WAITING_MAX: usize = 8;
 /// Maximum images inspected for layers that a new one may share.
-const LOOKED_AT_MAX: usize = 256;
+const INSPECTED_MAX: usize = 256;
 
 /// Returns the image that the engine has under this name or id.
 pub async fn inspect(client: &Client, reference: &str) -> Result<Option<ImageInspect>> {
@@ -113,7 +113,7 @@ pub async fn count_shared_layers(client: &Client, layers: &[Digest]) -> Result<u
     let ask = |docker: bollard::Docker| async move { docker.list_images(Some(options)).await };
     let images = client.call_with_timeout(ASK_TIMEOUT, ask).await?;
     let ids: Vec<String> = images.into_iter().map(|i| i.id).collect();
-    let counts = stream::iter(ids.into_iter().take(LOOKED_AT_MAX)).map(|id| async move {
+    let counts = stream::iter(ids.into_iter().take(INSPECTED_MAX)).map(|id| async move {
         // An image removed in the meantime shares no layers.
         let image = inspect(client, &id).await.ok().flatten();
         let image = image.filter(|image| !uses_containerd_store(image));

@@ -42,7 +42,7 @@ const ROUNDS_MAX: Duration = Duration::from_secs(60);
 /// Pause before the same sources are asked for the blob again.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Interval of progress updates to whoever waits for the image.
-const TELL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum retries after a failure that another image's fetch may have caused.
 const SHARED_ATTEMPTS: u32 = 3;
 /// Maximum size of an image's configuration.
@@ -84,7 +84,7 @@ pub async fn fetch(
     let mut form = LayerDigestKind::Stored;
     loop {
         match try_fetch(&means, &id, (form, native), &sources, &progress).await {
-            Err(ImageFetchError::Wrong(who, why)) if sources.exclude_hosts(&who) => {
+            Err(ImageFetchError::Corrupt(who, why)) if sources.exclude_hosts(&who) => {
                 tracing::warn!(
                     image = %id,
                     %who,
@@ -92,14 +92,14 @@ pub async fn fetch(
                     "a node sent an image blob with the wrong digest; fetching it from other nodes"
                 );
             }
-            Err(ImageFetchError::Wrong(who, why)) => {
+            Err(ImageFetchError::Corrupt(who, why)) => {
                 return Err(RuntimeError::Refused(format!(
                     "{who} sent an invalid image blob: {why}"
                 )));
             }
             Err(ImageFetchError::NotStored) => form = LayerDigestKind::Plain,
-            Err(ImageFetchError::Others(_)) if again > 0 => again -= 1,
-            Err(ImageFetchError::Other(error) | ImageFetchError::Others(error)) => {
+            Err(ImageFetchError::Shared(_)) if again > 0 => again -= 1,
+            Err(ImageFetchError::Other(error) | ImageFetchError::Shared(error)) => {
                 return Err(error);
             }
             Ok(()) => return Ok(()),
@@ -109,13 +109,13 @@ pub async fn fetch(
 
 enum ImageFetchError {
     /// Hostnames of the sources that sent a blob with a wrong digest, and the error.
-    Wrong(String, String),
+    Corrupt(String, String),
     Other(RuntimeError),
     /// The image is known, but no source has its layers in the form that its manifest names.
     NotStored,
     /// Possibly caused by another image's fetch that was downloading shared layers and was
     /// cancelled.
-    Others(RuntimeError),
+    Shared(RuntimeError),
 }
 
 impl From<RuntimeError> for ImageFetchError {
@@ -190,13 +190,13 @@ async fn try_fetch(
             if all_ours {
                 ImageFetchError::Other(error)
             } else {
-                ImageFetchError::Others(error)
+                ImageFetchError::Shared(error)
             }
         })
     };
     let both = async { tokio::try_join!(coming, taking).map(|((), engine_id)| engine_id) };
     let telling = async {
-        let mut interval = tokio::time::interval(TELL_INTERVAL);
+        let mut interval = tokio::time::interval(PROGRESS_INTERVAL);
         loop {
             interval.tick().await;
             publish_progress(&needed, progress);
@@ -366,7 +366,7 @@ impl SourceNodes {
                         if gave.is_empty() {
                             broken(error).into()
                         } else {
-                            ImageFetchError::Wrong(who, error.to_string())
+                            ImageFetchError::Corrupt(who, error.to_string())
                         }
                     });
                 };

@@ -16,7 +16,7 @@ use super::ImageDistributor;
 use super::digest::Digest;
 
 /// Lifetime of a read permission; long, because a large image takes many requests.
-const HOLDS: Duration = Duration::from_secs(600);
+const LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum cached read permissions; evicted ones are requested again.
 const PERMITS_MAX: usize = 4_096;
 
@@ -37,7 +37,7 @@ impl ImageReadPermissions {
             permits.retain(|_, until| *until > now);
         }
         if permits.len() < PERMITS_MAX {
-            permits.insert((NodeId::from(reader), id.clone()), now + HOLDS);
+            permits.insert((NodeId::from(reader), id.clone()), now + LIFETIME);
         }
     }
 }
@@ -96,7 +96,7 @@ mod tests {
         assert!(permits.is_granted("a", &id("1"), now));
         assert!(!permits.is_granted("b", &id("1"), now));
         assert!(!permits.is_granted("a", &id("2"), now));
-        assert!(!permits.is_granted("a", &id("1"), now + HOLDS));
+        assert!(!permits.is_granted("a", &id("1"), now + LIFETIME));
         for n in 0..2 * PERMITS_MAX {
             permits.grant(&n.to_string(), &id("1"), now);
         }

@@ -35,7 +35,7 @@ const WAITING_MAX: usize = 4;
 /// Maximum time in which a reader takes nothing; then its answer ends, and another one gets its place.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval of keepalives to a waiting reader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const KEEPALIVE: Duration = Duration::from_secs(2);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 type RpcStream<T> = BoxStream<'static, Result<T, Status>>;
@@ -245,7 +245,7 @@ async fn send_blob(
 async fn with_keepalives<T>(wait: impl Future<Output = T>, held: bool, chunks: &ChunkSender) -> T {
     tokio::pin!(wait);
     loop {
-        if let Ok(done) = tokio::time::timeout(PATIENCE, &mut wait).await {
+        if let Ok(done) = tokio::time::timeout(KEEPALIVE, &mut wait).await {
             return done;
         }
         chunks.try_send(Ok(PartChunk {

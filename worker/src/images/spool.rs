@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const WAITING_MAX: usize = 8;
 /// How long an unused blob is kept.
 const KEEP: Duration = Duration::from_secs(120);
-/// How long an incomplete blob of an earlier run of the agent is kept, to be resumed.
+/// How long an incomplete blob of an earlier run of the daemon is kept, to be resumed.
 const KEEP_LEFTOVERS: Duration = Duration::from_secs(3600);
 
 /// Progress of writing a blob.

@@ -47,7 +47,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Recent load readings of this host.
 #[derive(Debug)]
 pub struct RecentLoads {
-    /// Random number that distinguishes this run of the agent.
+    /// Random number that distinguishes this run of the daemon.
     run: u64,
     start: Instant,
     /// Names of the tasks.

@@ -9,7 +9,7 @@ use skep_proto::v1::{HostLoad, TaskLoad};
 /// Duration of one wave of a task's CPU use.
 const WAVE: Duration = Duration::from_secs(600);
 
-/// Returns a simulated task's counters, `passed` after its agent's start.
+/// Returns a simulated task's counters, `passed` after its daemon's start.
 pub fn task_load(seed: u64, task_id: &str, passed: Duration) -> TaskLoad {
     let drawn = seeded_hash(seed, task_id);
     // Random fractions from 0 to 1, each from different bits.

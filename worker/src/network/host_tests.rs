@@ -147,14 +147,14 @@ pub(in crate::network) struct Host {
 }
 
 impl Host {
-    /// Creates a host with this address, connected to `wire`, and starts its agent.
+    /// Creates a host with this address, connected to `wire`, and starts its daemon.
     pub(in crate::network) fn new(addr: &str, wire: &Space) -> Self {
         let space = Space::new();
         space.plug("eth0", addr, wire, "wire");
         Self::with(space, addr.to_owned(), addr.to_owned())
     }
 
-    /// Starts an agent in the network namespace of a host, which is otherwise ready.
+    /// Starts a daemon in the network namespace of a host, which is otherwise ready.
     fn with(space: Space, addr: String, data_addr: String) -> Self {
         let mut host = Self {
             networks: Networks::new(&addr, None),
@@ -167,7 +167,7 @@ impl Host {
         host
     }
 
-    /// Starts an agent that remembers nothing; the one before it must have ended.
+    /// Starts a daemon that remembers nothing; the one before it must have ended.
     fn start(&mut self) {
         self.networks = Networks::new(&self.addr, None);
         self.stop = CancellationToken::new();

@@ -138,7 +138,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Restores the network tables that an earlier run of the agent journalled, and journals
+    /// Restores the network tables that an earlier run of the daemon journalled, and journals
     /// further changes.
     pub fn restore_from_journal(&self, journal: Arc<Journal>, changes: Vec<NetworkTables>) {
         for change in changes {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::network::Networks;
 use crate::network::kernel::{MTU_DEFAULT, VXLAN_BYTES};
 use crate::network::plan::Planner;
-use crate::network::plan::chains::LINKS_PORT;
+use crate::network::plan::chains::PROBE_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::tunnel_addr::tunnel_source_addr;
@@ -76,7 +76,7 @@ pub async fn run(networks: Arc<Networks>) {
 
 /// Sends and answers probes; fails if the socket cannot be set up.
 async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
-    let own = SocketAddr::from((tunnel_source_addr(here), LINKS_PORT));
+    let own = SocketAddr::from((tunnel_source_addr(here), PROBE_PORT));
     // The largest payload that containers can send at the default MTU.
     let headers = 2 * Family::from_addr(&here).header_bytes() + VXLAN_BYTES + UDP_HEADER_BYTES;
     let whole = (MTU_DEFAULT - headers) as usize;
@@ -129,7 +129,7 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
                     for bytes in [SMALL_BYTES, whole] {
                         let question = vec![QUESTION; bytes];
                         // A failure to send counts as a missing answer.
-                        let _ = socket.send_to(&question, (*addr, LINKS_PORT)).await;
+                        let _ = socket.send_to(&question, (*addr, PROBE_PORT)).await;
                     }
                 }
                 let unheard: Vec<Unheard> = links.values().filter_map(failure_report).collect();

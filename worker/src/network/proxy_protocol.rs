@@ -3,7 +3,7 @@
 //!
 //! Other ports are handled by the kernel alone. Connections to these are redirected to this
 //! process, which sends the client's address to a task and copies data both ways. They end with
-//! the agent, unlike connections through the kernel.
+//! the daemon, unlike connections through the kernel.
 //!
 //! The protocol is HAProxy's: <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>.
 
@@ -26,7 +26,7 @@ use crate::network::Networks;
 use crate::network::hold::packet::octets;
 use crate::network::kernel::ipv6;
 use crate::network::plan::balance::sticky_task_index;
-use crate::network::plan::chains::ANNOUNCER_PORT;
+use crate::network::plan::chains::PROXY_PORT;
 use crate::network::plan::diff_maps;
 use crate::network::plan::items::{ProxyBackend, ServiceOnNetwork};
 use crate::network::tables::{Key, Tables};
@@ -102,7 +102,7 @@ async fn listen(addr: IpAddr, shared: Arc<ProxyState>) {
             Ok(listener) => break listener,
             Err(error) => {
                 tracing::warn!(
-                    %error, port = ANNOUNCER_PORT,
+                    %error, port = PROXY_PORT,
                     "cannot serve published ports that use the PROXY protocol"
                 );
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -136,7 +136,7 @@ async fn listen(addr: IpAddr, shared: Arc<ProxyState>) {
 }
 
 fn bind(addr: IpAddr) -> io::Result<TcpListener> {
-    let at = SocketAddr::new(addr, ANNOUNCER_PORT);
+    let at = SocketAddr::new(addr, PROXY_PORT);
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(true)?;

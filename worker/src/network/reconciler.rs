@@ -21,9 +21,9 @@ use crate::network::{BridgeNetworks, Networks, hold, probes, proxy_protocol, wir
 use crate::publish::send_if_changed;
 
 /// Interval between full reconciliations when no notification arrives.
-const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between full reconciliations where the kernel sends no notifications.
-const BLIND_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Debounce after a kernel notification; changes come in bursts.
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between full reconciliations that notifications trigger.
@@ -34,7 +34,7 @@ const TIDY_DELAY: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before stale connections are deleted. Batches changes, as each pass reads the whole
 /// connection tracking table.
-const FORGET_DELAY: Duration = Duration::from_millis(500);
+const CONNTRACK_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
 
@@ -79,7 +79,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
     let mut forget_at = None;
     loop {
         let forget = tokio::time::sleep_until(forget_at.unwrap_or(look_at));
-        let is_look = tokio::select! {
+        let is_resync = tokio::select! {
             changed = tables.changed() => match changed {
                 Ok(()) => false,
                 Err(_) => return,
@@ -115,11 +115,11 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         };
         let now = tables.borrow_and_update().clone();
         // Until a leader has sent network tables, the kernel keeps the state of an earlier run.
-        let step = async { now.revision == 0 || keeper.apply_tables(&now, is_look).await };
+        let step = async { now.revision == 0 || keeper.apply_tables(&now, is_resync).await };
         let (is_done, was_disturbed) = run_detecting_external_changes(notices.as_ref(), step).await;
-        if is_look || !is_done {
+        if is_resync || !is_done {
             looked_at = Instant::now();
-            let interval = notices.as_ref().map_or(BLIND_INTERVAL, |_| LOOK_INTERVAL);
+            let interval = notices.as_ref().map_or(POLL_INTERVAL, |_| RESYNC_INTERVAL);
             look_at = looked_at + if is_done { interval } else { RETRY_INTERVAL };
         }
         if was_disturbed {
@@ -129,7 +129,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
             look_at = look_at.min(Instant::now() + TIDY_DELAY);
         }
         if !keeper.stale.is_empty() && forget_at.is_none() {
-            forget_at = Some(Instant::now() + FORGET_DELAY);
+            forget_at = Some(Instant::now() + CONNTRACK_DELAY);
         }
     }
 }
@@ -200,17 +200,17 @@ struct Reconciler {
 impl Reconciler {
     /// Applies the network tables `now` to the kernel, incrementally where possible; `false` when
     /// that failed.
-    async fn apply_tables(&mut self, now: &Tables, is_look: bool) -> bool {
-        if is_look && self.outdated_nft.is_some() {
+    async fn apply_tables(&mut self, now: &Tables, is_resync: bool) -> bool {
+        if is_resync && self.outdated_nft.is_some() {
             self.outdated_nft = check_nft_version().await.unwrap_or_default();
         }
         let here = self.planner.local_host(now);
-        let is_other = self.wireguard.reconcile(now, &here, is_look).await;
+        let is_other = self.wireguard.reconcile(now, &here, is_resync).await;
         self.planner.seals = self.wireguard.is_up();
         let is_small = self.is_in_use
             && self.applied.revision != 0
             && !is_other
-            && !is_look
+            && !is_resync
             && self.planner.local_host(&self.applied) == here;
         let mut is_done = false;
         if is_small {

@@ -9,12 +9,12 @@ use std::time::Duration;
 use rand::RngExt as _;
 
 /// Duration of the initial phase of a search for the leader, in which managers are asked often.
-const YOUNG: Duration = Duration::from_secs(2);
+const FAST_PHASE: Duration = Duration::from_secs(2);
 /// Shortest and longest wait between two calls to one manager in the initial phase.
-const YOUNG_WAIT: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(35));
+const FAST_WAIT: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(35));
 /// First and longest upper limit of the backoff after that. The wait is random below it
 /// (jitter), so that workers which failed together do not retry together.
-const OLD_WAIT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Longest random delay of the first call to each manager but the first.
 const SPREAD: Duration = Duration::from_millis(10);
 /// Delay of the first call to an address that no leader has listed, such as a name that the operator
@@ -29,17 +29,17 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// Maximum factor for all waits of a search.
 const PACE_MAX: u32 = 8;
 /// Longest retry-after time accepted from a manager.
-const BACK_IN_MAX: Duration = Duration::from_secs(30);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Refusal of a session by a manager.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SessionRefusal {
     /// Whether the refusal is temporary, so that the next answer may differ at any moment.
-    pub hopeful: bool,
+    pub is_temporary: bool,
     /// Time that the manager took to answer.
     pub took: Duration,
     /// Retry-after time, if the manager named one.
-    pub back_in: Option<Duration>,
+    pub retry_after: Option<Duration>,
 }
 
 /// One search for the leader.
@@ -132,22 +132,22 @@ impl LeaderSearch {
     ) -> Option<Duration> {
         let called = self.managers.get_mut(addr)?;
         let mut random = rand::rng();
-        if let Some(back_in) = answer.back_in {
-            let back_in = back_in.min(BACK_IN_MAX);
-            return Some(random.random_range(back_in..=back_in + back_in / 2));
+        if let Some(retry_after) = answer.retry_after {
+            let retry_after = retry_after.min(RETRY_AFTER_MAX);
+            return Some(random.random_range(retry_after..=retry_after + retry_after / 2));
         }
-        let is_young = elapsed < YOUNG * self.pace && !called.is_unlisted;
-        if answer.hopeful && answer.took < SLOW && is_young {
-            let (least, most) = (YOUNG_WAIT.0 * self.pace, YOUNG_WAIT.1 * self.pace);
+        let is_fast_phase = elapsed < FAST_PHASE * self.pace && !called.is_unlisted;
+        if answer.is_temporary && answer.took < SLOW && is_fast_phase {
+            let (least, most) = (FAST_WAIT.0 * self.pace, FAST_WAIT.1 * self.pace);
             return Some(random.random_range(least..=most));
         }
-        let most = OLD_WAIT
+        let most = BACKOFF
             .0
             .saturating_mul(1_u32.checked_shl(called.times).unwrap_or(u32::MAX))
-            .min(OLD_WAIT.1)
+            .min(BACKOFF.1)
             .saturating_mul(self.pace);
         called.times = called.times.saturating_add(1).min(16);
-        Some(random.random_range(YOUNG_WAIT.1..=most))
+        Some(random.random_range(FAST_WAIT.1..=most))
     }
 
     /// Returns whether to ask `addr` at once because another manager named it. Limited, since
@@ -171,9 +171,9 @@ mod tests {
     }
 
     const HOPEFUL: SessionRefusal = SessionRefusal {
-        hopeful: true,
+        is_temporary: true,
         took: Duration::ZERO,
-        back_in: None,
+        retry_after: None,
     };
 
     fn seek(managers: &[&str]) -> LeaderSearch {
@@ -201,7 +201,7 @@ mod tests {
         let waits: Vec<Duration> = (0..20)
             .map(|_| seek.retry_delay("name:1", HOPEFUL, UNLISTED_WAIT).unwrap())
             .collect();
-        assert!(waits.iter().all(|wait| *wait >= YOUNG_WAIT.1), "{waits:?}");
+        assert!(waits.iter().all(|wait| *wait >= FAST_WAIT.1), "{waits:?}");
 
         // Before any leader has sent a list, one address is called at once.
         let first = LeaderSearch::new("", &[], &seeds, PERIOD).initial_attempts();
@@ -213,18 +213,18 @@ mod tests {
     fn search_backs_off_over_time() {
         let mut seek = seek(&["a:1"]);
         let young = seek.retry_delay("a:1", HOPEFUL, Duration::from_millis(100));
-        assert!(young.unwrap() <= YOUNG_WAIT.1);
+        assert!(young.unwrap() <= FAST_WAIT.1);
         let old: Vec<Duration> = (0..40)
             .map(|_| {
                 seek.retry_delay("a:1", HOPEFUL, Duration::from_secs(60))
                     .unwrap()
             })
             .collect();
-        assert!(old[0] <= OLD_WAIT.0 && old[1] <= OLD_WAIT.0 * 2);
-        assert!(old.iter().all(|wait| *wait <= OLD_WAIT.1));
+        assert!(old[0] <= BACKOFF.0 && old[1] <= BACKOFF.0 * 2);
+        assert!(old.iter().all(|wait| *wait <= BACKOFF.1));
         // The waits are spread over the whole range, not bunched at its end.
-        assert!(old[5..].iter().any(|wait| *wait < OLD_WAIT.1 / 2));
-        assert!(old[5..].iter().any(|wait| *wait > OLD_WAIT.1 / 2));
+        assert!(old[5..].iter().any(|wait| *wait < BACKOFF.1 / 2));
+        assert!(old[5..].iter().any(|wait| *wait > BACKOFF.1 / 2));
         assert_eq!(seek.retry_delay("x:1", HOPEFUL, Duration::ZERO), None);
     }
 
@@ -237,14 +237,14 @@ mod tests {
         };
         for answer in [stands, slow] {
             let wait = seek(&["a:1"]).retry_delay("a:1", answer, Duration::ZERO);
-            assert!(wait.unwrap() >= YOUNG_WAIT.1, "{wait:?}");
+            assert!(wait.unwrap() >= FAST_WAIT.1, "{wait:?}");
         }
     }
 
     #[test]
     fn manager_retry_after_is_honoured() {
-        let busy = |back_in| SessionRefusal {
-            back_in: Some(back_in),
+        let busy = |retry_after| SessionRefusal {
+            retry_after: Some(retry_after),
             ..HOPEFUL
         };
         let mut seek = seek(&["a:1"]);
@@ -254,7 +254,7 @@ mod tests {
             assert!(wait >= said && wait <= said + said / 2, "{wait:?}");
         }
         let wait = seek.retry_delay("a:1", busy(Duration::MAX), Duration::ZERO);
-        assert!(wait.unwrap() <= BACK_IN_MAX * 2);
+        assert!(wait.unwrap() <= RETRY_AFTER_MAX * 2);
     }
 
     #[test]
@@ -264,7 +264,7 @@ mod tests {
         let wait = large
             .retry_delay("a:1", HOPEFUL, Duration::from_secs(5))
             .unwrap();
-        assert!(wait >= YOUNG_WAIT.0 * 5 && wait <= YOUNG_WAIT.1 * 5);
+        assert!(wait >= FAST_WAIT.0 * 5 && wait <= FAST_WAIT.1 * 5);
         assert_eq!(
             LeaderSearch::new("", &managers, &[], Duration::MAX).pace,
             PACE_MAX

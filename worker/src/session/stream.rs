@@ -80,7 +80,7 @@ struct HandshakeError {
     /// Address of the leader, if the manager named it.
     hint: Option<String>,
     /// Retry-after time, if the manager named one.
-    back_in: Option<Duration>,
+    retry_after: Option<Duration>,
     /// Whether the manager did not answer in time, so that its connection is dropped.
     is_silent: bool,
 }
@@ -142,9 +142,9 @@ impl<R: Runtime> Session<R> {
             }
             self.handle_refusal(&refused.error);
             let answer = SessionRefusal {
-                hopeful: refused.error.code() == Code::Unavailable,
+                is_temporary: refused.error.code() == Code::Unavailable,
                 took,
-                back_in: refused.back_in,
+                retry_after: refused.retry_after,
             };
             if let Some(hint) = refused.hint
                 && !under_way.contains(&hint)
@@ -200,7 +200,7 @@ impl<R: Runtime> Session<R> {
             let millis = metadata_text(&status, BUSY_HINT).and_then(|millis| millis.parse().ok());
             HandshakeError {
                 hint: hint.map(str::to_owned),
-                back_in: millis.map(Duration::from_millis),
+                retry_after: millis.map(Duration::from_millis),
                 is_silent: false,
                 error: status.into(),
             }

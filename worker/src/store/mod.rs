@@ -1,4 +1,4 @@
-//! State that survives a restart of the agent: each task's assignment and last status, so that
+//! State that survives a restart of the daemon: each task's assignment and last status, so that
 //! containers are adopted without a manager; the managers' addresses; and the leader's last network
 //! tables (`journal`).
 //!

@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 1_000;
 /// How long an intermediate status is held back in case a newer one follows.
 const STEP_DELAY: Duration = Duration::from_millis(20);
 /// How long a final or running status is held back, to batch it with others.
-const NEWS_DELAY: Duration = Duration::from_millis(1);
+const URGENT_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 struct StatusEntry {
@@ -117,7 +117,7 @@ impl TaskStatusTracker {
         loop {
             let changed = self.changed.notified();
             match self.is_pending_batch_urgent() {
-                Some(true) => return tokio::time::sleep(NEWS_DELAY).await,
+                Some(true) => return tokio::time::sleep(URGENT_DELAY).await,
                 Some(false) => {
                     tokio::select! {
                         () = tokio::time::sleep(STEP_DELAY) => return,

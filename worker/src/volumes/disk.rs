@@ -13,7 +13,7 @@ use crate::runtime::{Result, RuntimeError};
 /// Maximum threads that read volumes, of the 512 that Tokio has for all blocking work.
 const THREADS_MAX: usize = 128;
 /// Timeout for a look at a volume's folder.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(20);
+const STAT_TIMEOUT: Duration = Duration::from_secs(20);
 
 static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
@@ -28,7 +28,7 @@ pub async fn run_blocking<T: Send + 'static>(
 pub async fn run_with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
-    run_in_pool_with_timeout(&THREADS, LOOK_TIMEOUT, work).await
+    run_in_pool_with_timeout(&THREADS, STAT_TIMEOUT, work).await
 }
 
 async fn run_in_pool_with_timeout<T: Send + 'static>(

@@ -31,7 +31,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest silence of the other node; a live one sends a keep-alive every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// Interval of progress messages to the manager.
-const TELL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Replaces the volume's content by the one that another node offers. Fails if that node cannot be
 /// reached.
@@ -145,7 +145,7 @@ impl IncomingArchive {
                 return Ok(Bytes::new());
             };
             self.fetched.bytes += u64::try_from(data.len()).unwrap_or(0);
-            if self.told_at.elapsed() > TELL_INTERVAL {
+            if self.told_at.elapsed() > PROGRESS_INTERVAL {
                 self.told_at = Instant::now();
                 // Skipped if the manager is slow; the next one says more.
                 let _ = self.news.try_send(Ok(encode_progress(&self.fetched)));

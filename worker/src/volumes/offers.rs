@@ -11,7 +11,7 @@ use skep_proto::v1::{OfferVolume, ReadVolume};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Time within which the other node has to begin to read.
-const HOLDS: Duration = Duration::from_secs(60);
+const LIFETIME: Duration = Duration::from_secs(60);
 
 /// Offers that nobody has read yet, by their ids. There are no more than connections of managers.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl TransferGrants {
         let offer = TransferGrant {
             read: asked.read.unwrap_or_default(),
             reader: asked.reader.into(),
-            until: now + HOLDS,
+            until: now + LIFETIME,
             withdrawn: withdrawn.clone(),
         };
         self.0.lock().insert(id.clone(), offer);
@@ -104,7 +104,7 @@ mod tests {
         assert!(withdrawn.is_cancelled(), "the reading ends with the offer");
 
         let late = make();
-        assert!(offers.take(&late.id, "b", now + HOLDS).is_none());
+        assert!(offers.take(&late.id, "b", now + LIFETIME).is_none());
         let gone = make().id.clone();
         assert!(offers.take(&gone, "b", now).is_none(), "it was withdrawn");
         drop(late);

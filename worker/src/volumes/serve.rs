@@ -20,7 +20,7 @@ use crate::runtime::Result as RuntimeResult;
 use crate::runtime::reached::{ContainerStreams, OutputChunk};
 
 /// Interval of keep-alives to a reader while files without changes are passed over.
-const PATIENCE: Duration = Duration::from_secs(2);
+const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Maximum time in which a reader takes nothing; then the volume is closed, and the copy begins again. As
 /// long as a manager waits for news of a copy: the reader's disk may be slow, or the reader may first have
 /// to delete what a crash left over.
@@ -134,7 +134,7 @@ async fn send_volume_data(
     chunks: &ChunkSender,
 ) -> bool {
     loop {
-        let chunk = match tokio::time::timeout(PATIENCE, pieces.next()).await {
+        let chunk = match tokio::time::timeout(KEEPALIVE, pieces.next()).await {
             Err(_) => Ok(VolumeChunk::default()),
             Ok(None) => return true,
             // Files that change while they are read are copied again by the next pass.

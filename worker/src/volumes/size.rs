@@ -20,7 +20,7 @@ use super::{disk, layout};
 /// Size of the blocks in `st_blocks`, bytes.
 const BLOCK_BYTES: u64 = 512;
 /// Maximum volumes that are measured at a time for one list.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// Time without an answer from a volume's disk after which its size is left out.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,7 +37,7 @@ pub async fn measure_volumes(volumes: Vec<Volume>) -> Vec<Volume> {
         volume.size_bytes = run_with_watchdog(&volume.mountpoint, STALL_TIMEOUT, walk).await;
         volume
     });
-    measured.buffered(AT_ONCE).collect().await
+    measured.buffered(CONCURRENCY).collect().await
 }
 
 /// Tells the task that waits for a measurement that it advances.
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const KEEPALIVE: Duration = Duration::from_secs(20);
 
     #[tokio::test]
     async fn dead_disk_times_out_once_and_is_measured_on_recovery() {
@@ -135,18 +135,18 @@ mod tests {
             None
         );
         assert_eq!(
-            run_with_watchdog("/dead", PATIENCE, |_| Some(2)).await,
+            run_with_watchdog("/dead", KEEPALIVE, |_| Some(2)).await,
             None
         );
         assert_eq!(
-            run_with_watchdog("/other", PATIENCE, |_| Some(3)).await,
+            run_with_watchdog("/other", KEEPALIVE, |_| Some(3)).await,
             Some(3)
         );
 
         drop(revive);
         let start = Instant::now();
-        while run_with_watchdog("/dead", PATIENCE, |_| Some(4)).await != Some(4) {
-            assert!(start.elapsed() < PATIENCE, "it is still left out");
+        while run_with_watchdog("/dead", KEEPALIVE, |_| Some(4)).await != Some(4) {
+            assert!(start.elapsed() < KEEPALIVE, "it is still left out");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

@@ -77,7 +77,7 @@ async fn abandoned_download_is_resumed() {
     drop(writer);
     assert!(read(&part, 0).await.is_err());
 
-    // The agent was restarted in the meantime.
+    // The daemon was restarted in the meantime.
     let spool = Spool::open(folder.path().to_owned());
     let (part, claim) = spool.claim_blob(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();

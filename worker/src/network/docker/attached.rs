@@ -28,7 +28,7 @@ use crate::publish::send_if_changed;
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// Retry interval after the connection to the engine was lost.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for the start event of a container that joined a network. Without one it was
@@ -158,7 +158,7 @@ impl BridgeNetworks {
         let mut tables = self.networks.tables();
         let mut seen = EngineInventory::default();
         self.scan_containers(&mut seen).await?;
-        let mut look_at = Instant::now() + LOOK_INTERVAL;
+        let mut look_at = Instant::now() + RESYNC_INTERVAL;
         loop {
             let containers = seen.containers.values().cloned().collect();
             let attached = AttachedContainers { containers };
@@ -185,7 +185,7 @@ impl BridgeNetworks {
                         // Events can be lost, and a removed network does not come back by itself.
                         self.missing.notify_one();
                         self.scan_containers(&mut seen).await?;
-                        look_at = Instant::now() + LOOK_INTERVAL;
+                        look_at = Instant::now() + RESYNC_INTERVAL;
                     }
                 },
                 changed = tables.changed() => {

@@ -22,7 +22,7 @@ use crate::network::Networks;
 use crate::network::hold::log::PacketLog;
 use crate::network::hold::packet::Packet;
 use crate::network::hold::queue::HeldConnectionQueue;
-use crate::network::plan::chains::SENT_AGAIN;
+use crate::network::plan::chains::RESENT_MARK;
 use crate::network::tables::{Key, Tables};
 
 /// Interval of reports on held connections to the leader, and of checks of their time limits.
@@ -180,6 +180,6 @@ fn send_raw_packets(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
 fn open_raw_socket(domain: Domain) -> io::Result<Socket> {
     let socket = Socket::new(domain, Type::RAW, Some(Protocol::from(RAW)))?;
     socket.set_nonblocking(true)?;
-    socket.set_mark(SENT_AGAIN)?;
+    socket.set_mark(RESENT_MARK)?;
     Ok(socket)
 }

@@ -7,11 +7,11 @@
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
 use crate::network::kernel::{hairpin, ipv6, run_and_capture_output, run_program};
-use crate::network::plan::chains::{ANNOUNCER_PORT, BRIDGE_PREFIX};
+use crate::network::plan::chains::{BRIDGE_PREFIX, PROXY_PORT};
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
 /// Engine's chain for user-defined rules.
-const OF_ENGINE: &str = "DOCKER-USER";
+const USER_CHAIN: &str = "DOCKER-USER";
 
 /// Matches of the iptables rules that accept forwarded traffic.
 const PASSING: [&str; 6] = [
@@ -33,7 +33,7 @@ fn input_accept_rules() -> [String; 5] {
         "-i skepwg -p udp".to_owned(),
         "-i skep0 -p udp".to_owned(),
         // Accepts only connections that were redirected from published ports.
-        format!("-p tcp -m tcp --dport {ANNOUNCER_PORT} -m conntrack --ctstate DNAT"),
+        format!("-p tcp -m tcp --dport {PROXY_PORT} -m conntrack --ctstate DNAT"),
     ]
 }
 
@@ -60,12 +60,12 @@ async fn add_iptables_exceptions(program: &str) -> Result<String, String> {
     }
     let is_misplaced = is_user_chain_misplaced(&listed);
     if is_misplaced {
-        let jump = format!("FORWARD -j {OF_ENGINE}");
+        let jump = format!("FORWARD -j {USER_CHAIN}");
         let script = format!("*filter\n-D {jump}\n-I {jump}\nCOMMIT\n");
         let restore = format!("{program}-restore");
         // Fails if the engine is moving the jump too. A jump that stays misplaced is reported as a fault.
         if let Err(error) = run_program(&restore, &["-w", "5", "--noflush"], &script).await {
-            tracing::debug!(%error, "cannot move the jump to {OF_ENGINE} to the top of FORWARD");
+            tracing::debug!(%error, "cannot move the jump to {USER_CHAIN} to the top of FORWARD");
         }
     }
     if missing.is_empty() && !is_misplaced {
@@ -75,7 +75,7 @@ async fn add_iptables_exceptions(program: &str) -> Result<String, String> {
     }
 }
 
-/// Whether FORWARD jumps to another chain of the engine before [`OF_ENGINE`]. Docker Engine 26
+/// Whether FORWARD jumps to another chain of the engine before [`USER_CHAIN`]. Docker Engine 26
 /// restores its rules in that order after firewalld has been reloaded.
 fn is_user_chain_misplaced(listed: &str) -> bool {
     let jumps = listed
@@ -83,16 +83,16 @@ fn is_user_chain_misplaced(listed: &str) -> bool {
         .filter_map(|line| line.strip_prefix("-A FORWARD -j "));
     let mut chains = jumps.filter(|chain| chain.starts_with("DOCKER-"));
     chains
-        .position(|chain| chain == OF_ENGINE)
+        .position(|chain| chain == USER_CHAIN)
         .is_some_and(|index| index > 0)
 }
 
 /// Returns the rules to insert into a filter that could drop our traffic.
 fn missing_rules(listed: &str) -> Vec<String> {
     let has = |line: &str| listed.lines().any(|listed| listed == line);
-    let has_engine = has(&format!("-N {OF_ENGINE}"));
+    let has_engine = has(&format!("-N {USER_CHAIN}"));
     let passing = if has_engine {
-        Some(OF_ENGINE)
+        Some(USER_CHAIN)
     } else {
         has("-P FORWARD DROP").then_some("FORWARD")
     };
@@ -110,7 +110,8 @@ fn missing_rules(listed: &str) -> Vec<String> {
 
 /// Reverts [`add_exceptions`], except for zones, whose entries have no effect without the devices.
 pub async fn remove_exceptions() {
-    let passing = [OF_ENGINE, "FORWARD"].map(|chain| PASSING.map(|what| format!("{chain} {what}")));
+    let passing =
+        [USER_CHAIN, "FORWARD"].map(|chain| PASSING.map(|what| format!("{chain} {what}")));
     let coming = input_accept_rules().map(|what| format!("INPUT {what}"));
     for rule in passing.into_iter().flatten().chain(coming) {
         let args = format!("-w 5 -D {rule} -j ACCEPT");

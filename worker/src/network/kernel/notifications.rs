@@ -31,7 +31,7 @@ const WAITING_BYTES: usize = 4 << 20;
 /// Size of the buffer for one read; larger than any notification.
 const BUFFER_BYTES: usize = 32 << 10;
 /// Maximum number of our own processes remembered, as their notifications may arrive late.
-const CAUSES_MAX: usize = 64;
+const OWN_PIDS_MAX: usize = 64;
 
 /// Multicast groups of rtnetlink as a bit mask: links, neighbours, routes and rules of IPv4 and
 /// IPv6, and settings of both.
@@ -47,12 +47,12 @@ const DELETE_RULE: u16 = 33;
 const NEW_SETTINGS: u16 = 80;
 
 /// Ids of processes that we started to change the kernel.
-static CAUSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
+static OWN_PIDS: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Records a process that we started, and that is about to change the kernel.
 pub fn register_child_process(process: u32) {
-    let mut causes = CAUSES.lock();
-    if causes.len() >= CAUSES_MAX {
+    let mut causes = OWN_PIDS.lock();
+    if causes.len() >= OWN_PIDS_MAX {
         causes.pop_front();
     }
     causes.push_back(process);
@@ -130,7 +130,7 @@ fn drain_notifications(
         while let Some((notice, next)) = split_message(rest) {
             heard.count += 1;
             heard.is_foreign |=
-                is_ours(notice.kind, notice.body) && !CAUSES.lock().contains(&notice.process);
+                is_ours(notice.kind, notice.body) && !OWN_PIDS.lock().contains(&notice.process);
             rest = next;
         }
     }

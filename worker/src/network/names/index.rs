@@ -15,9 +15,9 @@ use crate::network::tables::{Key, ServiceTasks, Tables};
 const TASKS: &str = "tasks.";
 /// Endings of names in Kubernetes, with and without its default cluster domain. Before them are the
 /// service and its namespace, which is a stack.
-const OF_CLUSTERS: [&str; 2] = [".svc.cluster.local", ".svc"];
+const CLUSTER_SUFFIXES: [&str; 2] = [".svc.cluster.local", ".svc"];
 /// End of the name of a stack's own network, after the stack's name.
-const OF_STACKS: &str = "_default";
+const STACK_SUFFIX: &str = "_default";
 
 /// Names on all networks of this host.
 #[derive(Debug, Default)]
@@ -237,14 +237,14 @@ impl NameIndex {
         if let Some(found) = stacks.find_map(on_any) {
             return Some(found);
         }
-        let mut endings = OF_CLUSTERS.iter();
+        let mut endings = CLUSTER_SUFFIXES.iter();
         let in_cluster = endings.find_map(|ending| name.strip_suffix(ending));
         // Reverse lookups return names with their network: "web.backend". That of a stack is also
         // called by the stack's name alone.
         let (name, last) = in_cluster.unwrap_or(name).rsplit_once('.')?;
         let is_called = |network: &&&Arc<HostNetwork>| {
             let known = network.name.as_str();
-            let stack = known.strip_suffix(OF_STACKS);
+            let stack = known.strip_suffix(STACK_SUFFIX);
             known.eq_ignore_ascii_case(last) || stack.is_some_and(|s| s.eq_ignore_ascii_case(last))
         };
         let mut called = named.iter().filter(is_called);

@@ -28,7 +28,7 @@ const UDP_BYTES_MAX: usize = 4096;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Longest wait for a new container to appear in the network tables; its resolver retries after 5
 /// s.
-pub const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(3);
+pub const NEW_CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum UDP queries of a listener that wait for their answers. More are dropped, and clients repeat
 /// them.
 const WAITING_MAX: usize = 4_096;
@@ -209,7 +209,7 @@ impl NetworkResolver {
             let _ = report.wait_for(|report| report.revision >= revision).await;
         };
         // Without a leader there are no updates, so the network tables are used as they are.
-        let heard = tokio::time::timeout(INTRODUCTION_TIMEOUT, heard).await;
+        let heard = tokio::time::timeout(NEW_CLIENT_TIMEOUT, heard).await;
         if heard.is_err() {
             self.shared.timed_out.lock().insert(from);
         }

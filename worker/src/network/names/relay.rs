@@ -270,7 +270,7 @@ async fn probe_relay(namespace: &Namespace) -> io::Result<ProbeResult> {
     let query = query.build_bytes_vec().map_err(io::Error::other)?;
     let socket = bind_udp_socket(namespace, (Ipv4Addr::LOCALHOST.into(), 0)).await?;
     let answer = exchange_udp(&socket, ENGINE_RESOLVER, &query);
-    let answer = timeout(super::listener::INTRODUCTION_TIMEOUT * 2, answer).await;
+    let answer = timeout(super::listener::NEW_CLIENT_TIMEOUT * 2, answer).await;
     let answer = answer.map_err(|_| io::Error::other("no response"))??;
     let answer = Packet::parse(&answer).map_err(io::Error::other)?;
     Ok(match (answer.rcode(), answer.answers.is_empty()) {

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use super::nameservers::parse_server;
 
 /// Maximum concurrent forwarded queries; further ones fail immediately.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 /// Delay until the next resolver is queried as well.
 const NEXT_AFTER: Duration = Duration::from_millis(800);
 /// Total timeout of a forwarded query; containers retry after 5 s and need an answer before.
@@ -39,7 +39,7 @@ impl UpstreamResolvers {
         Self {
             path,
             read: Mutex::default(),
-            room: Semaphore::new(UNDER_WAY_MAX),
+            room: Semaphore::new(IN_FLIGHT_MAX),
         }
     }
 

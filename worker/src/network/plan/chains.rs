@@ -17,12 +17,12 @@ pub const BRIDGE_MAC: &str = "02:5e:4b:45:50:01";
 /// VXLAN network identifier (VNI) of the tunnel, far from those that Docker assigns.
 pub const TUNNEL_ID: u32 = 0x73_6b65;
 /// UDP port at which hosts probe each other through the tunnel.
-pub const LINKS_PORT: u16 = 24_789;
-/// TCP port at which the agent accepts connections to published ports with the PROXY protocol.
-pub const ANNOUNCER_PORT: u16 = 24_790;
+pub const PROBE_PORT: u16 = 24_789;
+/// TCP port at which the daemon accepts connections to published ports with the PROXY protocol.
+pub const PROXY_PORT: u16 = 24_790;
 /// Firewall mark of the packets of held connections that this host sends again; no host has it (see
 /// [`MARKS`]).
-pub const SENT_AGAIN: u32 = MARKS;
+pub const RESENT_MARK: u32 = MARKS;
 /// Default TCP ports of managers and nodes.
 const SWARM_PORTS: &str = "{ 2377, 7946 }";
 
@@ -144,7 +144,7 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHostSettings, family: Fami
     chain("arriving", ("nat", "prerouting", -100), arriving);
     let [local, names, bound, _, all] = published;
     // Held packets that this host sends again are its only ones to virtual addresses.
-    let again = format!("meta mark {SENT_AGAIN:#x} {ip} daddr vmap @services");
+    let again = format!("meta mark {RESENT_MARK:#x} {ip} daddr vmap @services");
     let mut own = vec![again, local, names, bound, all];
     if family == Family::V6 {
         // Connections to ::1 are not redirected, because packets from ::1 cannot leave the host,
@@ -163,7 +163,7 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHostSettings, family: Fami
         format!("udp dport {port} @th,96,24 {TUNNEL_ID:#x} {ip} saddr != @hosts drop"),
         format!("iifname \"{BRIDGE_PREFIX}*\" tcp dport {SWARM_PORTS} reject with tcp reset"),
         "iifname @internal goto isolated".to_owned(),
-        format!("iifname \"{TUNNEL}\" {ip} saddr {speakers} udp dport {LINKS_PORT} accept"),
+        format!("iifname \"{TUNNEL}\" {ip} saddr {speakers} udp dport {PROBE_PORT} accept"),
         format!("iifname {tunnels} ct state new drop"),
     ];
     chain("host", ("filter", "input", 0), host);

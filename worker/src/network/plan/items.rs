@@ -250,7 +250,7 @@ impl<'a> ServiceOnNetwork<'a> {
     }
 }
 
-/// Task behind a published port whose connections pass through the agent's proxy.
+/// Task behind a published port whose connections pass through the daemon's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyBackend {
     /// Task that takes new connections.

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
 use crate::network::plan::balance::{BackendTarget, dnat_statement, port_offset_map};
-use crate::network::plan::chains::ANNOUNCER_PORT;
+use crate::network::plan::chains::PROXY_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
 use crate::network::tables::ServiceTasks;
@@ -27,7 +27,7 @@ pub const TCP: u8 = 6;
 const ID_BYTES_MAX: usize = 60;
 /// Skips TCP segments other than SYN: one of a connection unknown to this host must not open a new
 /// one.
-const BEGINS: &str = "tcp flags & (fin|syn|rst|ack) != syn return";
+const SYN_ONLY: &str = "tcp flags & (fin|syn|rst|ack) != syn return";
 
 /// Returns the tasks that take new connections from the host `node_id`.
 fn ready_tasks<'a>(
@@ -108,7 +108,10 @@ pub fn balance_virtual_addr(
             ports.push(port.published_port.to_string());
         }
     }
-    let mut chain = vec![format!("{ip} saddr != {subnet} return"), BEGINS.to_owned()];
+    let mut chain = vec![
+        format!("{ip} saddr != {subnet} return"),
+        SYN_ONLY.to_owned(),
+    ];
     for ((protocol, target_port), ports) in translated {
         for target in &mut targets {
             target.port = Some(target_port);
@@ -148,8 +151,8 @@ pub type TasksWithSamePorts<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>
 /// Destination of published ports.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PortDestination {
-    /// Whether the agent's proxy takes the connections, because a task expects the PROXY protocol.
-    is_announced: bool,
+    /// Whether the daemon's proxy takes the connections, because a task expects the PROXY protocol.
+    is_proxied: bool,
     /// Indexes of [`TasksWithSamePorts`] tasks, and the port that these listen on; `None`: the published one plus
     /// `offset`.
     to: Vec<(usize, Option<u16>)>,
@@ -164,7 +167,7 @@ impl PortDestination {
         let target_port = self.to.first()?.1?;
         let is_one = self.to.iter().all(|(_, to)| *to == Some(target_port));
         is_one.then(|| Self {
-            is_announced: self.is_announced,
+            is_proxied: self.is_proxied,
             to: self.to.iter().map(|(index, _)| (*index, None)).collect(),
             offset: i64::from(target_port) - i64::from(port),
         })
@@ -189,8 +192,8 @@ pub fn balance_published_ports(
     let alike = group_by_ports(group, family, node_id);
     let held = queue_connections_statement(group);
     for ((protocol, way), ports) in ports_by_destination(group, &alike, held.is_some()) {
-        let translation = if way.is_announced {
-            format!("meta l4proto {protocol} redirect to :{ANNOUNCER_PORT}")
+        let translation = if way.is_proxied {
+            format!("meta l4proto {protocol} redirect to :{PROXY_PORT}")
         } else {
             let to = way.to.iter();
             let to = to.filter_map(|(index, port)| Some((&alike.get(*index)?.1, *port)));
@@ -208,7 +211,7 @@ pub fn balance_published_ports(
                 (None, None) => continue,
             }
         };
-        let begins = (protocol == u32::from(TCP)).then(|| BEGINS.to_owned());
+        let begins = (protocol == u32::from(TCP)).then(|| SYN_ONLY.to_owned());
         let chain = Chain::new(begins.into_iter().chain([translation]).collect());
         let together = if ports.len() < ALIKE_MIN {
             1
@@ -253,7 +256,7 @@ fn ports_by_destination<'a>(
             if let Ok(target_port) = u16::try_from(port.target_port) {
                 let way = published.entry(at(port)).or_default();
                 way.to.push((index, Some(target_port)));
-                way.is_announced |= port.proxy_protocol != 0;
+                way.is_proxied |= port.proxy_protocol != 0;
             }
         }
     }

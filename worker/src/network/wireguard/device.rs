@@ -257,7 +257,7 @@ async fn recreate_device(is_there: bool) -> Result<(), String> {
     }
     let add = ["link", "add", WIREGUARD, "type", "wireguard"];
     if run_program("ip", &add, "").await.is_err() {
-        // The process detaches once the device exists, and outlives the agent.
+        // The process detaches once the device exists, and outlives the daemon.
         run_wireguard_go(WIREGUARD).await?;
     }
     for (name, value) in [("disable_ipv6", "0"), ("addr_gen_mode", "1")] {

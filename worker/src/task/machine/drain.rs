@@ -21,7 +21,7 @@ pub(super) struct DrainState {
 }
 
 impl DrainState {
-    /// Restores the drain state after an agent's restart, which does not extend the drain
+    /// Restores the drain state after a daemon's restart, which does not extend the drain
     /// period.
     pub(super) fn from_status(status: &TaskStatus) -> Self {
         Self {

@@ -9,7 +9,7 @@ use super::{KnownContainerState, TaskMachine, WITH_ENGINE};
 /// How far the status is known to match the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum StatusCertainty {
-    /// An earlier agent may have started the container, and it has not been inspected since.
+    /// An earlier daemon may have started the container, and it has not been inspected since.
     Inherited,
     #[default]
     Known,

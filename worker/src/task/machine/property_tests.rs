@@ -19,7 +19,7 @@ enum Fate {
     Touched,
     Listed,
     Sick,
-    /// The agent is killed and restarted.
+    /// The daemon is killed and restarted.
     Restart,
 }
 

@@ -18,7 +18,7 @@ use crate::task::{Lease, TaskStatusTracker, TasksHandle};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A host whose agent can restart.
+/// A host whose daemon can restart.
 struct Host {
     folder: tempfile::TempDir,
     engine: SimulatedRuntime,
@@ -144,7 +144,7 @@ async fn multi_container_task_completes_its_lifecycle() {
     host.until_up("t/proxy").await;
     assert!(is_running(&host.status()));
 
-    // Another agent adopts all three, without a leader.
+    // Another daemon adopts all three, without a leader.
     let host = host.restarted();
     host.until("it is adopted", |status| {
         let proxy = status.companion("proxy");
@@ -203,7 +203,7 @@ async fn containers_that_no_task_claims_are_removed_one_by_one() {
     host.until("it runs", |status| status.state() == TaskState::Running)
         .await;
     host.running.abort();
-    // The agent's disk is lost, and the leader has removed the task meanwhile.
+    // The daemon's disk is lost, and the leader has removed the task meanwhile.
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     let none = Assignments {
         full: true,
