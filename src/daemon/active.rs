@@ -3,7 +3,7 @@
 mod role;
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ use super::node::{Host, MembershipState, new_raft_id};
 use super::{addr, clock, docker_socket, renewal};
 
 /// Longest wait for a leadership transfer before the manager stops anyway.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the worker to close its session.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the tasks of a leaving node to end; extended if a grace period is longer.
@@ -38,14 +38,14 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Retry interval after a failed change of role.
 const ROLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Parameters for starting a node.
-pub(super) struct StartParams {
-    pub host: Arc<Host>,
-    pub node: NodeFile,
-    pub credentials: Credentials,
-    /// Write request that creates a new swarm; `None` if the swarm exists.
-    pub found: Option<WriteRequest>,
-    pub force_new_cluster: bool,
+/// Way in which a node's manager enters the Raft group.
+pub(super) enum StartMode {
+    /// Resumes as a member, or joins the group.
+    Normal,
+    /// Creates a new swarm with this write.
+    Bootstrap(Box<WriteRequest>),
+    /// Becomes the group's only member.
+    ForceNewCluster,
 }
 
 /// A running node.
@@ -69,14 +69,13 @@ pub(super) struct ActiveNode {
 
 impl ActiveNode {
     /// Starts the manager, if this node is one, and the worker.
-    pub async fn start(start: StartParams) -> Result<Arc<Self>> {
-        let StartParams {
-            host,
-            mut node,
-            credentials,
-            found,
-            force_new_cluster,
-        } = start;
+    pub async fn start(
+        host: Arc<Host>,
+        mut node: NodeFile,
+        credentials: Credentials,
+        mode: StartMode,
+    ) -> Result<Arc<Self>> {
+        let force_new_cluster = matches!(mode, StartMode::ForceNewCluster);
         if let Some(warning) = clock::skew_warning(&credentials) {
             tracing::warn!("{warning}");
         }
@@ -100,17 +99,17 @@ impl ActiveNode {
         }
         if let Some(started) = &manager {
             let deadline = Instant::now() + JOIN_TIMEOUT;
-            let entered = match &found {
-                Some(request) => started.bootstrap(request.clone(), deadline).await,
-                None if force_new_cluster => started.demote_other_managers(deadline).await,
-                None if node.raft_member => Ok(()),
-                None => started.join(&node.managers, deadline).await,
+            let entered = match mode {
+                StartMode::Bootstrap(request) => started.bootstrap(*request, deadline).await,
+                StartMode::ForceNewCluster => started.demote_other_managers(deadline).await,
+                StartMode::Normal if node.raft_member => Ok(()),
+                StartMode::Normal => started.join(&node.managers, deadline).await,
             };
             if let Err(error) = entered {
                 started.stop().await;
                 return Err(error);
             }
-            if found.is_none() && !node.raft_member {
+            if !node.raft_member {
                 node.raft_member = true;
                 host.data.write_node_file(&node)?;
             }
@@ -152,7 +151,7 @@ impl ActiveNode {
         let manager = Arc::new(Mutex::new(manager));
         let renewal = Renewer::start_with_local_issuer(
             credentials.clone(),
-            host.keeper.clone(),
+            host.certificates.clone(),
             ManagerAddresses {
                 listed: worker.managers(),
                 given,
@@ -249,12 +248,8 @@ impl ActiveNode {
     /// Fills in the status of this node and its swarm.
     pub fn populate_info_response(&self, info: &mut InfoResponse) {
         let node = self.node_file();
-        let status = self
-            .worker
-            .lock()
-            .as_ref()
-            .map(Worker::status)
-            .unwrap_or_default();
+        let status = self.worker.lock().as_ref().map(Worker::status);
+        let status = status.unwrap_or_default();
         info.node_id = node.node_id;
         info.cluster_id = node.cluster_id;
         info.node_addr = host_without_port(&node.advertise_addr).to_owned();
@@ -304,7 +299,7 @@ impl ActiveNode {
         let manager = async {
             if let Some(manager) = self.take_manager_for_shutdown().await {
                 manager
-                    .transfer_leadership(Instant::now() + HAND_OVER_TIMEOUT)
+                    .transfer_leadership(Instant::now() + TRANSFER_TIMEOUT)
                     .await;
                 manager.stop().await;
             }
@@ -408,18 +403,18 @@ async fn sync_node_key_encryption(
 ) {
     loop {
         let wrap = wanted.borrow_and_update().clone();
-        let (host, keys) = (active.clone(), keys.clone());
+        let (node, keys) = (active.clone(), keys.clone());
         let wrapped = tokio::task::spawn_blocking(move || -> Result<bool> {
-            let (Some(keys), true) = (keys.upgrade(), host.is_manager()) else {
+            let (Some(keys), true) = (keys.upgrade(), node.is_manager()) else {
                 return Ok(false);
             };
-            let lay_open = host.host.keeper.set_wrapping_key(wrap.as_ref())?;
+            let was_unencrypted = node.host.certificates.set_wrapping_key(wrap.as_ref())?;
             keys.record_wrapping_key(wrap.as_ref())?;
-            Ok(lay_open)
+            Ok(was_unencrypted)
         });
         let failed = match wrapped.await {
-            Ok(Ok(lay_open)) => {
-                if lay_open {
+            Ok(Ok(was_unencrypted)) => {
+                if was_unencrypted {
                     active.renewal.renew_now(None);
                 }
                 false
@@ -441,13 +436,13 @@ async fn sync_node_key_encryption(
 
 /// Handles the leader's notices to this node.
 async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
-    let mut trouble = active.renewal.watch_error();
+    let mut renewal_error = active.renewal.watch_error();
     let node_id = active.node_file().node_id;
     loop {
         let notice = tokio::select! {
             () = active.token.cancelled() => return,
             // Without a valid certificate there is no session that could bring the notice.
-            notice = renewal::wait_for_node_removal(&mut trouble, &node_id) => notice,
+            notice = renewal::wait_for_node_removal(&mut renewal_error, &node_id) => notice,
             notice = notices.recv() => match notice {
                 Some(notice) => notice,
                 None => return,
@@ -475,6 +470,5 @@ async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Recei
 
 /// Returns the path of the registry credentials; root's without `HOME`, as in a systemd service.
 fn registry_config_path() -> PathBuf {
-    skep_proto::registry::config_path()
-        .unwrap_or_else(|| Path::new("/root").join(".docker/config.json"))
+    skep_proto::registry::config_path().unwrap_or_else(|| "/root/.docker/config.json".into())
 }

@@ -156,15 +156,10 @@ fn resolve_host(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpA
     if let Ok(ip) = host.parse() {
         return Ok(ip);
     }
-    let mut of_interface: Vec<IpAddr> = interfaces
-        .iter()
-        .filter(|i| i.name == host)
-        .map(|i| i.ip)
-        .filter(|ip| !is_link_local(ip))
-        .collect();
-    of_interface.sort_by_key(IpAddr::is_ipv6);
-    if let Some(ip) = of_interface.first() {
-        return Ok(*ip);
+    let of_interface = interfaces.iter().filter(|i| i.name == host).map(|i| i.ip);
+    let usable = of_interface.filter(|ip| !is_link_local(ip));
+    if let Some(ip) = usable.min_by_key(IpAddr::is_ipv6) {
+        return Ok(ip);
     }
     let found = (host, 0).to_socket_addrs();
     found
@@ -182,30 +177,23 @@ fn resolve_host(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpA
 }
 
 fn detect_advertise_ip(interfaces: &[Interface]) -> Result<IpAddr> {
-    let candidates: Vec<&Interface> = interfaces
+    let mut candidates: Vec<&Interface> = interfaces
         .iter()
         .filter(|i| !i.ip.is_loopback() && !is_link_local(&i.ip) && !is_engine_device(&i.name))
         .collect();
-    let mut pick: Vec<&&Interface> = candidates.iter().filter(|i| i.ip.is_ipv4()).collect();
-    if pick.is_empty() {
-        pick = candidates.iter().collect();
+    if candidates.iter().any(|i| i.ip.is_ipv4()) {
+        candidates.retain(|i| i.ip.is_ipv4());
     }
-    match pick.as_slice() {
-        [] => Err(
-            Error::invalid("advertise-addr", "could not find the system's IP address")
-                .hint("specify one with --advertise-addr"),
+    let message = match candidates.as_slice() {
+        [] => "could not find the system's IP address".to_owned(),
+        [one] => return Ok(one.ip),
+        [first, second, ..] => format!(
+            "could not choose an IP address to advertise since this system has multiple \
+             addresses ({} on {} and {} on {})",
+            first.ip, first.name, second.ip, second.name
         ),
-        [one] => Ok(one.ip),
-        [first, second, ..] => Err(Error::invalid(
-            "advertise-addr",
-            format!(
-                "could not choose an IP address to advertise since this system has multiple \
-                 addresses ({} on {} and {} on {})",
-                first.ip, first.name, second.ip, second.name
-            ),
-        )
-        .hint("specify one with --advertise-addr")),
-    }
+    };
+    Err(Error::invalid("advertise-addr", message).hint("specify one with --advertise-addr"))
 }
 
 fn is_link_local(ip: &IpAddr) -> bool {
@@ -219,13 +207,13 @@ fn is_link_local(ip: &IpAddr) -> bool {
 /// `given` ones that it joined through. A name among these still leads to the swarm when all managers
 /// have moved.
 pub(super) fn manager_addrs(managers: &[ManagerPeer], given: &[String]) -> Vec<String> {
-    let mut ways: Vec<String> = managers.iter().map(|m| m.addr.clone()).collect();
+    let mut addrs: Vec<String> = managers.iter().map(|m| m.addr.clone()).collect();
     for addr in given.iter().map(|addr| with_default_port(addr)) {
-        if !ways.contains(&addr) {
-            ways.push(addr);
+        if !addrs.contains(&addr) {
+            addrs.push(addr);
         }
     }
-    ways
+    addrs
 }
 
 /// Returns the address at which the others reach this manager, if they were told another one.

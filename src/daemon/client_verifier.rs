@@ -29,7 +29,7 @@ pub(super) struct ClientVerifier {
 
 impl std::fmt::Debug for ClientVerifier {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Clients")
+        f.debug_struct("ClientVerifier")
             .field("own", &self.own)
             .finish_non_exhaustive()
     }

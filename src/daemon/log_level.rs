@@ -6,11 +6,11 @@ use skep_proto::{Error, Result};
 /// Default filter. Raft logs every step, which only helps to debug Raft. `openraft::raft` logs an
 /// error for each call after its core has ended; that happens at every stop and change of role, and
 /// the caller reports the failure itself.
-const USUAL: &str = "info,openraft=warn,openraft::raft=off";
+const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::raft=off";
 const QUIET: &str = "openraft::raft=off";
 const LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace", "off"];
 /// Log targets that may be given without a level; all their lines are then logged.
-const PARTS: &[&str] = &[
+const TARGETS: &[&str] = &[
     "skep",
     "skep_manager",
     "skep_worker",
@@ -29,18 +29,18 @@ const PARTS: &[&str] = &[
 ///
 /// Refuses unknown levels, because `EnvFilter` would take a misspelled level for a target and
 /// silence all others.
-pub fn build_log_filter(said: Option<&str>) -> Result<String> {
-    let said = said.unwrap_or_default().trim();
-    if said.contains('{') {
-        return Ok(said.to_owned());
+pub fn build_log_filter(setting: Option<&str>) -> Result<String> {
+    let setting = setting.unwrap_or_default().trim();
+    if setting.contains('{') {
+        return Ok(setting.to_owned());
     }
-    let words = said.split(',').map(str::trim).filter(|w| !w.is_empty());
+    let words = setting.split(',').map(str::trim).filter(|w| !w.is_empty());
     let filter = words
         .map(parse_directive)
         .collect::<Result<Vec<_>>>()?
         .join(",");
     Ok(match filter.as_str() {
-        "" | "info" => USUAL.to_owned(),
+        "" | "info" => DEFAULT_FILTER.to_owned(),
         "warn" | "error" => format!("{filter},{QUIET}"),
         _ => filter,
     })
@@ -50,8 +50,8 @@ fn parse_directive(word: &str) -> Result<String> {
     if let Some((part, word)) = word.rsplit_once('=') {
         return Ok(format!("{part}={}", parse_level(word)?));
     }
-    let is_part = PARTS.contains(&word) || word.contains("::") || word.starts_with('[');
-    if is_part {
+    let is_target = TARGETS.contains(&word) || word.contains("::") || word.starts_with('[');
+    if is_target {
         Ok(word.to_owned())
     } else {
         parse_level(word)
@@ -81,10 +81,10 @@ mod tests {
 
     #[test]
     fn log_level_is_parsed_or_rejected() {
-        for (said, meant) in [
-            (None, USUAL),
-            (Some(""), USUAL),
-            (Some(" info"), USUAL),
+        for (setting, meant) in [
+            (None, DEFAULT_FILTER),
+            (Some(""), DEFAULT_FILTER),
+            (Some(" info"), DEFAULT_FILTER),
             (Some("warning"), "warn,openraft::raft=off"),
             (Some("DEBUG"), "debug"),
             (Some("info, skep_manager=Warning"), "info,skep_manager=warn"),
@@ -94,10 +94,10 @@ mod tests {
             ),
             (Some("[call{a,b}]=debug"), "[call{a,b}]=debug"),
         ] {
-            assert_eq!(build_log_filter(said).unwrap(), meant, "{said:?}");
+            assert_eq!(build_log_filter(setting).unwrap(), meant, "{setting:?}");
         }
-        for said in ["debg", "info,skep=loud", "verbose"] {
-            let error = build_log_filter(Some(said)).unwrap_err();
+        for setting in ["debg", "info,skep=loud", "verbose"] {
+            let error = build_log_filter(Some(setting)).unwrap_err();
             assert_eq!(error.field, "log-level");
             assert!(
                 error.message.contains("valid values: error, warn"),

@@ -8,7 +8,7 @@ use skep_proto::v1::{InitRequest, InitResponse, JoinRequest, JoinResponse, Manag
 use skep_proto::{Error, Result};
 use skep_worker::identity::{CertificateFiles, join};
 
-use super::active::ActiveNode;
+use super::active::{ActiveNode, StartMode};
 use super::addr;
 use super::data_dir::NodeFile;
 use super::local::not_a_manager_error;
@@ -44,12 +44,12 @@ impl Host {
             addresses.into_bootstrap_node_file(founding.node_id, founding.cluster_id, raft_id);
         self.set_state(MembershipState::Pending);
         let started = async {
-            let mut start = self.start_params(node.clone(), files.credentials()?);
-            start.found = Some(founding.request);
-            let active = ActiveNode::start(start).await?;
+            let credentials = files.credentials()?;
+            let mode = StartMode::Bootstrap(Box::new(founding.request));
+            let active = ActiveNode::start(self.clone(), node.clone(), credentials, mode).await?;
             // The node is saved only after a complete start, so that a crash in between leaves a
             // host that is in no swarm and says so.
-            self.keeper.save(&files)?;
+            self.certificates.save(&files)?;
             self.data.write_node_file(&node)?;
             Ok(active)
         };
@@ -68,14 +68,8 @@ impl Host {
             active.stop().await;
         }
         self.set_state(MembershipState::Pending);
-        let started = async {
-            let files = self.load_certificates()?;
-            let mut start =
-                self.start_params(self.refresh_listen_addr(&node)?, files.credentials()?);
-            start.force_new_cluster = true;
-            ActiveNode::start(start).await
-        };
-        let active = self.record_start_result(started.await)?;
+        let mode = StartMode::ForceNewCluster;
+        let active = self.start_from_disk(&node, mode).await?;
         Ok(init_response(node, &active))
     }
 
@@ -126,10 +120,10 @@ impl Host {
             managers: addr::manager_addrs(&joined.managers, &request.remote_addrs),
             data_addr: addresses.data,
         };
-        self.keeper.save(&joined.files)?;
+        self.certificates.save(&joined.files)?;
         self.data.write_node_file(&node)?;
-        let start = self.start_params(node, joined.files.credentials()?);
-        ActiveNode::start(start).await
+        let credentials = joined.files.credentials()?;
+        ActiveNode::start(self.clone(), node, credentials, StartMode::Normal).await
     }
 
     /// Leaves the swarm: stops its tasks and removes all its data from this host.
@@ -168,12 +162,12 @@ impl Host {
         } else {
             listen
         };
-        let said = (!advertise.is_empty())
+        let advertise = (!advertise.is_empty())
             .then_some(advertise)
             .or(self.settings.advertise_addr.as_deref());
         let interfaces = addr::list_interfaces()?;
         let listen = addr::resolve_listen_addr(listen, &interfaces)?;
-        let advertise = addr::resolve_advertise_addr(said, listen, &interfaces)?;
+        let advertise = addr::resolve_advertise_addr(advertise, listen, &interfaces)?;
         Ok(NodeAddresses {
             listen: listen.to_string(),
             advertise,

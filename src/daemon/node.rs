@@ -8,7 +8,7 @@ use skep_manager::control::ControlService;
 use skep_manager::images::ImagesService;
 use skep_manager::keys::LockedKeys;
 use skep_manager::manager::Manager;
-use skep_proto::transport::{Credentials, RequestOrigin};
+use skep_proto::transport::RequestOrigin;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::{
     InfoResponse, IssueOperatorRequest, IssueOperatorResponse, NodeDescription, SwarmState,
@@ -18,7 +18,7 @@ use skep_worker::identity::{CertificateFiles, CertificateStore};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::active::{ActiveNode, StartParams};
+use super::active::{ActiveNode, StartMode};
 use super::data_dir::{DataDir, NodeFile};
 use super::host_description;
 use super::keys::{self, KeyCache};
@@ -49,7 +49,7 @@ pub struct Host {
     pub(super) settings: Settings,
     pub(super) data: DataDir,
     pub(super) keys: KeyCache,
-    pub(super) keeper: Arc<CertificateStore>,
+    pub(super) certificates: Arc<CertificateStore>,
     state: RwLock<MembershipState>,
     /// Serializes changes of the state (init, join, leave).
     pub(super) changing: Mutex<()>,
@@ -70,7 +70,7 @@ impl Host {
     ) -> Arc<Self> {
         Arc::new(Self {
             settings,
-            keeper: CertificateStore::new(data.path().to_owned()),
+            certificates: CertificateStore::new(data.path().to_owned()),
             data,
             keys: KeyCache::default(),
             state: RwLock::default(),
@@ -124,17 +124,6 @@ impl Host {
         });
     }
 
-    /// Returns the saved node with the address to listen on now, because the host may have moved.
-    pub(super) fn refresh_listen_addr(&self, node: &NodeFile) -> Result<NodeFile> {
-        let setting = self.settings.listen_setting.as_deref();
-        let listen =
-            addr::current_listen_addr(&node.listen_addr, setting, &addr::list_interfaces()?)?;
-        Ok(NodeFile {
-            listen_addr: listen.to_string(),
-            ..node.clone()
-        })
-    }
-
     /// Logs why the node does not start, and keeps the reason and the remedy for clients.
     fn record_start_failure(&self, error: &Error) {
         tracing::error!(%error, hint = error.hint, "this node cannot start");
@@ -152,19 +141,28 @@ impl Host {
         {
             return Ok(());
         }
-        let started = async {
-            let files = self.load_certificates()?;
-            let node = self.refresh_listen_addr(node)?;
-            ActiveNode::start(self.start_params(node, files.credentials()?)).await
-        };
-        self.record_start_result(started.await).map(drop)
+        self.start_from_disk(node, StartMode::Normal)
+            .await
+            .map(drop)
     }
 
-    /// Completes the start of a saved node: sets the new state, or keeps the reason for the failure.
-    pub(super) fn record_start_result(
-        &self,
-        started: Result<Arc<ActiveNode>>,
+    /// Starts a saved node once: sets the new state, or keeps the reason for the failure.
+    pub(super) async fn start_from_disk(
+        self: &Arc<Self>,
+        node: &NodeFile,
+        mode: StartMode,
     ) -> Result<Arc<ActiveNode>> {
+        let start = async {
+            let files = self.load_certificates()?;
+            // The host may have moved to another address since the node was saved.
+            let setting = self.settings.listen_setting.as_deref();
+            let interfaces = addr::list_interfaces()?;
+            let listen = addr::current_listen_addr(&node.listen_addr, setting, &interfaces)?;
+            let mut node = node.clone();
+            node.listen_addr = listen.to_string();
+            ActiveNode::start(self.clone(), node, files.credentials()?, mode).await
+        };
+        let started = start.await;
         match &started {
             Ok(active) => self.set_state(MembershipState::Active(active.clone())),
             Err(error) => self.record_start_failure(error),
@@ -182,11 +180,7 @@ impl Host {
                 MembershipState::Inactive => {
                     return Err(Error::precondition("This node is not part of a swarm"));
                 }
-                MembershipState::Pending
-                | MembershipState::Active(_)
-                | MembershipState::Error(_) => {
-                    return Err(Error::precondition("swarm is not locked"));
-                }
+                _ => return Err(Error::precondition("swarm is not locked")),
             }
             self.keys.unlock(&self.data, &UnlockKey::parse(key)?)?;
             self.set_state(MembershipState::Pending);
@@ -210,14 +204,12 @@ impl Host {
 
     /// Returns the gRPC control service of this host's manager.
     pub fn control_service(&self) -> Result<ControlService> {
-        self.require_manager()
-            .map(|manager| manager.control_service())
+        Ok(self.require_manager()?.control_service())
     }
 
     /// Returns the gRPC images service of this host's manager.
     pub fn images_service(&self) -> Result<ImagesService> {
-        self.require_manager()
-            .map(|manager| manager.images_service())
+        Ok(self.require_manager()?.images_service())
     }
 
     /// Returns this host's manager, or an error with the reason why there is none.
@@ -285,25 +277,12 @@ impl Host {
             }
         }
         if info.description.is_none() {
-            let (said, error) = host_description::describe_host(&info.hostname, &info.engine).await;
-            info.description = Some(said);
+            let (description, error) =
+                host_description::describe_host(&info.hostname, &info.engine).await;
+            info.description = Some(description);
             info.engine_error = error;
         }
         info
-    }
-
-    pub(super) fn start_params(
-        self: &Arc<Self>,
-        node: NodeFile,
-        credentials: Credentials,
-    ) -> StartParams {
-        StartParams {
-            host: self.clone(),
-            node,
-            credentials,
-            found: None,
-            force_new_cluster: false,
-        }
     }
 
     /// Completes a change: sets the new state, or after a failure removes all data of the swarm.
@@ -326,14 +305,14 @@ impl Host {
     /// Removes all data of the swarm from this host.
     pub(super) fn remove_swarm_data(&self) -> Result<()> {
         self.keys.clear();
-        self.keeper.clear_wrapping_keys();
+        self.certificates.clear_wrapping_keys();
         self.data.remove_swarm_data()
     }
 
     /// Loads this node's certificate, with its private key decrypted.
     pub(super) fn load_certificates(&self) -> Result<CertificateFiles> {
         let keys = self.keys.key_encryption_keys(&self.data)?;
-        self.keeper.load(&keys)?.ok_or_else(|| {
+        self.certificates.load(&keys)?.ok_or_else(|| {
             Error::precondition("this node's certificates are missing").hint(
                 "restore the certificates directory in the data directory, or leave the swarm \
                  with --force and join again",

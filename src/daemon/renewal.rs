@@ -19,9 +19,9 @@ pub(super) fn certificate_expiry_warning(
     credentials: &Credentials,
     renewer: &Renewer,
 ) -> Option<String> {
-    let trouble = renewer.watch_error();
-    let trouble = trouble.borrow();
-    let error = trouble.as_ref()?;
+    let last_error = renewer.watch_error();
+    let last_error = last_error.borrow();
+    let error = last_error.as_ref()?;
     clock::is_certificate_expired(credentials).then(|| {
         format!("this node's certificate has expired and has not been renewed yet: {error}")
     })
@@ -29,10 +29,10 @@ pub(super) fn certificate_expiry_warning(
 
 /// Waits until a renewal is refused because this node was removed.
 pub(super) async fn wait_for_node_removal(
-    trouble: &mut watch::Receiver<Option<Error>>,
+    last_error: &mut watch::Receiver<Option<Error>>,
     node_id: &str,
 ) -> Notice {
-    let refused = trouble.wait_for(|error| {
+    let refused = last_error.wait_for(|error| {
         error
             .as_ref()
             .is_some_and(|e| is_node_removed_error(e, node_id))

@@ -17,13 +17,13 @@ use skep_proto::{Error, Result};
 use skep_worker::identity::CertificateFiles;
 use tonic::Streaming;
 
-use super::active::ActiveNode;
+use super::active::{ActiveNode, StartMode};
 use super::clock;
 use super::data_dir::NodeFile;
 use super::node::{Host, MembershipState, new_raft_id};
 
 /// Timeout for the next chunk of a backup, which may come from a slow disk.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the new manager to become the leader.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for a manager to answer at its new address.
@@ -45,7 +45,7 @@ impl ReceivedBackup {
         let mut options = None;
         let (mut decoder, mut head, mut world) = (Decoder::default(), None, World::default());
         loop {
-            let next = tokio::time::timeout(PIECE_TIMEOUT, requests.message()).await;
+            let next = tokio::time::timeout(CHUNK_TIMEOUT, requests.message()).await;
             let next =
                 next.map_err(|_| Error::timeout("timed out waiting for the rest of the backup"))?;
             let Some(request) = next? else { break };
@@ -150,7 +150,8 @@ impl Host {
         tokio::task::spawn_blocking(move || Consensus::restore(&config, term, &world))
             .await
             .map_err(|e| Error::internal(format!("failed to write the restored state: {e}")))??;
-        let active = ActiveNode::start(self.start_params(node.clone(), credentials)).await?;
+        let active =
+            ActiveNode::start(self.clone(), node.clone(), credentials, StartMode::Normal).await?;
         let settled = async {
             if let Some(manager) = active.manager() {
                 manager
@@ -158,7 +159,7 @@ impl Host {
                     .await?;
             }
             // Saves the node last, so that a crash before this leaves a host that is in no swarm.
-            self.keeper.save(&files)?;
+            self.certificates.save(&files)?;
             self.data.write_node_file(node)
         };
         if let Err(error) = settled.await {

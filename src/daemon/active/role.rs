@@ -1,6 +1,7 @@
 //! Gives a node the manager that its role calls for: promotion, demotion, and a new start after the
 //! manager has failed.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -11,13 +12,13 @@ use skep_proto::v1::{ManagerPeer, Role};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
-use super::{ActiveNode, HAND_OVER_TIMEOUT, JOIN_TIMEOUT, ROLE_PAUSE};
+use super::{ActiveNode, JOIN_TIMEOUT, ROLE_PAUSE, TRANSFER_TIMEOUT};
 use crate::daemon::data_dir::{NodeFile, remove_path};
 use crate::daemon::node::{Host, new_raft_id};
 use crate::daemon::{backups, fault_injection};
 
 /// Interval between checks of this node's role.
-const ROLE_LOOK: Duration = Duration::from_secs(2);
+const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest pause between two starts of a failed manager.
 const REOPEN_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Time without a failure after which the pause is short again.
@@ -56,16 +57,11 @@ impl ActiveNode {
         if managers.is_empty() || managers.iter().any(|m| m.node_id == own) {
             return false;
         }
-        match manager.was_removed_from_raft(&peer_addrs(&managers)).await {
-            Ok(let_go) => let_go,
-            Err(error) => {
-                tracing::debug!(
-                    %error,
-                    "cannot check whether this node is still in the Raft group"
-                );
-                false
-            }
-        }
+        let removed = manager.was_removed_from_raft(&peer_addrs(&managers)).await;
+        removed.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot check whether this node is still in the Raft group");
+            false
+        })
     }
 
     async fn promote(self: &Arc<Self>) -> Result<()> {
@@ -92,15 +88,15 @@ impl ActiveNode {
 
     async fn demote(&self) -> Result<()> {
         // Decrypts the private key first, because its wrapping key is removed with the manager.
-        self.host.keeper.set_wrapping_key(None)?;
+        self.host.certificates.set_wrapping_key(None)?;
         if let Some(manager) = self.take_manager() {
             manager
-                .transfer_leadership(Instant::now() + HAND_OVER_TIMEOUT)
+                .transfer_leadership(Instant::now() + TRANSFER_TIMEOUT)
                 .await;
             manager.stop().await;
         }
-        // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
-        self.host.keeper.set_wrapping_key(None)?;
+        // Decrypts the key again, because `sync_node_key_encryption` may have encrypted it.
+        self.host.certificates.set_wrapping_key(None)?;
         self.update_node_file(|node| {
             node.raft_id = None;
             node.raft_member = false;
@@ -159,7 +155,7 @@ pub(super) async fn reconcile_role(active: Arc<ActiveNode>) {
             Ok(()) => tokio::select! {
                 () = active.token.cancelled() => return,
                 changed = role.changed() => if changed.is_err() { return } else { continue },
-                () = tokio::time::sleep(ROLE_LOOK) => continue,
+                () = tokio::time::sleep(ROLE_CHECK_INTERVAL) => continue,
                 error = active.wait_for_manager_failure() => active.stop_failed_manager(error).await,
             },
             Err(error) => {
@@ -187,12 +183,9 @@ pub(super) async fn open_manager(
     credentials: &Credentials,
     force_new_cluster: bool,
 ) -> Result<Arc<Manager>> {
-    let listen = node.listen_addr.parse().map_err(|_| {
-        Error::precondition(format!(
-            "{} is not a valid listen address",
-            node.listen_addr
-        ))
-    })?;
+    let addr = &node.listen_addr;
+    let invalid = |_| Error::precondition(format!("{addr} is not a valid listen address"));
+    let listen: SocketAddr = addr.parse().map_err(invalid)?;
     let (end, ends) = mpsc::channel(1);
     let manager = Manager::start(manager::Config {
         dir: host.data.raft_path(),

@@ -61,7 +61,7 @@ pub(super) async fn pipe_backup_to_command(
     command: &str,
     name: &str,
     content: BackupContent,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> Result<u64> {
     let cannot = |error: io::Error| {
         Error::precondition(format!("cannot run the backup command: {error}"))
@@ -90,7 +90,7 @@ pub(super) async fn pipe_backup_to_command(
     let errors = AbortOnDropHandle::new(tokio::spawn(read_stderr_tail(errors)));
 
     let written = tokio::task::spawn_blocking(move || {
-        let _place = place;
+        let _permit = permit;
         let is_unread = Cell::new(false);
         let input = CommandStdin {
             pipe: input,
@@ -115,19 +115,19 @@ pub(super) async fn pipe_backup_to_command(
                 .hint("the command must read its standard input to the end")
         });
     }
-    let said = tokio::time::timeout(ERRORS_TIMEOUT, errors).await;
-    let said = said.ok().and_then(std::result::Result::ok);
-    Err(exit_error(status, &said.unwrap_or_default()))
+    let stderr = tokio::time::timeout(ERRORS_TIMEOUT, errors).await;
+    let stderr = stderr.ok().and_then(std::result::Result::ok);
+    Err(exit_error(status, &stderr.unwrap_or_default()))
 }
 
-fn exit_error(status: ExitStatus, said: &str) -> Error {
+fn exit_error(status: ExitStatus, stderr: &str) -> Error {
     let how = match status.code() {
         Some(code) => format!("the backup command failed with exit status {code}"),
         None => format!("the backup command was terminated: {status}"),
     };
-    let error = match said {
+    let error = match stderr {
         "" => Error::precondition(how),
-        said => Error::precondition(format!("{how}: {said}")),
+        stderr => Error::precondition(format!("{how}: {stderr}")),
     };
     error.hint("run the command manually on that host, with a file as its input")
 }

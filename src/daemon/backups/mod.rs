@@ -39,53 +39,50 @@ impl Default for ScheduledBackupWriter {
 impl SwarmBackupDestination for ScheduledBackupWriter {
     fn write(&self, backup: SwarmBackupJob) -> BoxFuture<'_, Result<u64>> {
         let decoder = Some(Decoder::default());
-        self.write_backup(
+        Box::pin(self.write_backup(
             backup.schedule,
             backup.name,
             Vec::new(),
             backup.content,
             decoder,
-        )
+        ))
     }
 }
 
 impl ScheduledBackupWriter {
     /// Writes a backup. Without a decoder, which checks that the swarm's state is complete, the end of
     /// `parts` is that of the content.
-    fn write_backup(
+    async fn write_backup(
         &self,
         schedule: BackupSchedule,
         name: String,
         aliases: Vec<String>,
         parts: BoxStream<'static, Result<BackupPart>>,
         decoder: Option<Decoder>,
-    ) -> BoxFuture<'_, Result<u64>> {
-        Box::pin(async move {
-            let place = self.place.clone().try_acquire_owned().map_err(|_| {
-                Error::precondition("the previous backup is still blocked on disk I/O")
-                    .hint("check that the disk on that host is responding")
-            })?;
-            let stop = CancellationToken::new();
-            let _stops = stop.clone().drop_guard();
-            let content = BackupContent {
-                lock: encryption_for_schedule(&schedule)?,
-                parts,
-                decoder,
-                runtime: Handle::current(),
-                stop,
-            };
-            if schedule.directory.is_empty() {
-                return command::pipe_backup_to_command(&schedule.command, &name, content, place)
-                    .await;
-            }
-            let written = tokio::task::spawn_blocking(move || {
-                let _place = place;
-                directory::write_backup_file(&schedule, &name, &aliases, content)
-            });
-            written
-                .await
-                .map_err(|error| Error::internal(format!("failed to write the backup: {error}")))?
-        })
+    ) -> Result<u64> {
+        let place = self.place.clone().try_acquire_owned().map_err(|_| {
+            Error::precondition("the previous backup is still blocked on disk I/O")
+                .hint("check that the disk on that host is responding")
+        })?;
+        let stop = CancellationToken::new();
+        let _stops = stop.clone().drop_guard();
+        let content = BackupContent {
+            key: encryption_for_schedule(&schedule)?,
+            parts,
+            decoder,
+            runtime: Handle::current(),
+            stop,
+        };
+        if schedule.directory.is_empty() {
+            return command::pipe_backup_to_command(&schedule.command, &name, content, place).await;
+        }
+        let written = tokio::task::spawn_blocking(move || {
+            let _place = place;
+            directory::write_backup_file(&schedule, &name, &aliases, content)
+        });
+        written
+            .await
+            .map_err(|error| Error::internal(format!("failed to write the backup: {error}")))?
     }
 }
 
@@ -103,7 +100,7 @@ fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<EncryptionKey> {
 
 /// Content of a backup, on its way from the manager.
 struct BackupContent {
-    lock: EncryptionKey,
+    key: EncryptionKey,
     parts: BoxStream<'static, Result<BackupPart>>,
     decoder: Option<Decoder>,
     runtime: Handle,
@@ -119,9 +116,9 @@ impl BackupContent {
         to: W,
         failed: impl Fn(&io::Error) -> Error,
     ) -> Result<(W, u64)> {
-        let mut sealing = self.lock.encrypt_to(CountingWriter { to, bytes: 0 })?;
+        let mut encrypted = self.key.encrypt_to(CountingWriter { to, bytes: 0 })?;
         while let Some(part) = self.next_part()? {
-            sealing.write_all(&part.data).map_err(|e| failed(&e))?;
+            encrypted.write_all(&part.data).map_err(|e| failed(&e))?;
             if let Some(decoder) = &mut self.decoder {
                 decoder.push(&part.data);
                 while decoder.next_item()?.is_some() {}
@@ -132,7 +129,7 @@ impl BackupContent {
             Error::unavailable("backup aborted: the destination accepted no data for a minute")
                 .hint("check that host for a hung disk or backup command")
         })?;
-        let counted = sealing.finish().map_err(|e| failed(&e))?;
+        let counted = encrypted.finish().map_err(|e| failed(&e))?;
         Ok((counted.to, counted.bytes))
     }
 

@@ -1,5 +1,6 @@
 //! Scheduled backups of volumes: reads each one from its node, as `skep volume backup` does.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,14 +25,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time without data from the node, or for the destination to take some.
 const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
 /// Chunks that wait to be written.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 /// How much of the end of a command's output is kept for its error, bytes.
-const SAID_BYTES_MAX: usize = 200;
+const OUTPUT_BYTES_MAX: usize = 200;
 
 /// Destination of volumes: the same as that of the swarm's own backups.
 pub struct VolumeBackupWriter {
     client: Arc<Client>,
-    place: ScheduledBackupWriter,
+    writer: ScheduledBackupWriter,
 }
 
 impl VolumeBackupWriter {
@@ -40,7 +41,7 @@ impl VolumeBackupWriter {
         let control = Routes::new(ControlServer::new(manager.control_service())).prepare();
         Self {
             client: Arc::new(Client::in_process(control, CALL_TIMEOUT)),
-            place: ScheduledBackupWriter::default(),
+            writer: ScheduledBackupWriter::default(),
         }
     }
 }
@@ -57,18 +58,16 @@ impl VolumeDestination for VolumeBackupWriter {
     ) -> BoxFuture<'_, Result<CompletedBackup>> {
         Box::pin(async move {
             let (begin, begun) = oneshot::channel();
-            let (out, pieces) = mpsc::channel(PIECES_MAX);
+            let (out, chunks) = mpsc::channel(CHUNKS_MAX);
             let stop = CancellationToken::new();
             let _stops = stop.clone().drop_guard();
             let (schedule, name) = (copy.schedule.clone(), copy.name.clone());
             // A Tokio task of its own, which lets the tasks run again if nobody waits any more.
             let mut read = tokio::spawn(read_volume(self.client.clone(), copy, begun, out, stop));
-            let mut write = self.place.write_backup(
-                schedule,
-                name,
-                aliases,
-                backup_chunk_stream(begin, pieces),
-                None,
+            let parts = backup_chunk_stream(begin, chunks);
+            let mut write = pin!(
+                self.writer
+                    .write_backup(schedule, name, aliases, parts, None)
             );
             let (written, read) = tokio::select! {
                 written = &mut write => (written, read.await),
@@ -97,15 +96,15 @@ fn stalled_error() -> Error {
 /// destination that is missing. Fails unless the chunks end with a `None`.
 pub(super) fn backup_chunk_stream(
     begin: oneshot::Sender<()>,
-    pieces: mpsc::Receiver<Option<Bytes>>,
+    chunks: mpsc::Receiver<Option<Bytes>>,
 ) -> BoxStream<'static, Result<BackupPart>> {
-    stream::unfold((Some(begin), Some(pieces)), |(begin, pieces)| async move {
+    stream::unfold((Some(begin), Some(chunks)), |(begin, chunks)| async move {
         if let Some(begin) = begin {
             let _ = begin.send(());
         }
-        let mut pieces = pieces?;
-        match pieces.recv().await {
-            Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(pieces)))),
+        let mut chunks = chunks?;
+        match chunks.recv().await {
+            Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(chunks)))),
             Some(None) => None,
             None => Some((
                 Err(Error::unavailable(
@@ -118,8 +117,8 @@ pub(super) fn backup_chunk_stream(
     .boxed()
 }
 
-/// Reads a volume, with the commands and the standstill that its settings ask for. Returns a warning
-/// about the copy, or an empty text.
+/// Reads a volume, with the commands and the stop of tasks that its settings ask for. Returns a
+/// warning about the copy, or an empty text.
 async fn read_volume(
     client: Arc<Client>,
     copy: VolumeBackupJob,
@@ -152,20 +151,20 @@ async fn read_volume(
         return Err(Error::precondition(text).hint("back it up without stopping its tasks"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let measures = CopyHooks {
+    let hooks = CopyHooks {
         before: command(&copy.settings.before),
         after: command(&copy.settings.after),
         stop: copy.settings.stop,
         service_id: copy.service_id.clone(),
     };
-    let mut care = VolumeCopyGuard::new(&client, measures, Some(held));
-    let mut said = OutputTail::default();
+    let mut guard = VolumeCopyGuard::new(&client, hooks, Some(held));
+    let mut output = OutputTail::default();
     let copied = async {
-        let begun = care.before_copy(|text| said.append(text)).await;
-        begun.map_err(|error| said.attach_to_error(error))?;
+        let begun = guard.before_copy(|text| output.append(text)).await;
+        begun.map_err(|error| output.attach_to_error(error))?;
         let warning = tokio::select! {
             copied = forward_archive(&client, &copy, &out) => copied,
-            lost = care.wait_until_hold_lost() => Err(lost),
+            lost = guard.wait_until_hold_lost() => Err(lost),
         }?;
         // The copy may have been given up or replaced meanwhile.
         client
@@ -182,9 +181,9 @@ async fn read_volume(
         // The file is complete, whatever becomes of the tasks.
         let _ = tokio::time::timeout(SILENCE_MAX, out.send(None)).await;
     }
-    let mut said = OutputTail::default();
-    let ended = care.after_copy(|text| said.append(text)).await;
-    let ended = ended.map_err(|error| said.attach_to_error(error));
+    let mut output = OutputTail::default();
+    let ended = guard.after_copy(|text| output.append(text)).await;
+    let ended = ended.map_err(|error| output.attach_to_error(error));
     let warning = copied?;
     Ok(ended.err().map_or(warning, |error| error.message))
 }
@@ -201,10 +200,10 @@ async fn forward_archive(
         still: copy.settings.stop,
         ..ReadVolume::default()
     });
-    let mut line = client.open_node_stream(&copy.node_id, what).await?;
+    let mut archive = client.open_node_stream(&copy.node_id, what).await?;
     let mut notes = Vec::new();
     loop {
-        let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
+        let next = tokio::time::timeout(SILENCE_MAX, archive.from.next()).await;
         let next =
             next.map_err(|_| Error::timeout("the node stopped sending the volume's data"))?;
         match next? {
@@ -228,7 +227,7 @@ struct OutputTail(Vec<u8>);
 impl OutputTail {
     fn append(&mut self, text: &[u8]) {
         self.0.extend_from_slice(text);
-        let excess = self.0.len().saturating_sub(SAID_BYTES_MAX);
+        let excess = self.0.len().saturating_sub(OUTPUT_BYTES_MAX);
         self.0.drain(..excess);
     }
 

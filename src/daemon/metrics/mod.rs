@@ -44,23 +44,17 @@ pub async fn bind(addr: SocketAddr) -> Result<TcpListener> {
 
 /// Answers scrapers until shutdown.
 pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: CancellationToken) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let accept = async {
-        loop {
-            let Ok(place) = places.clone().acquire_owned().await else {
-                return;
-            };
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    let (host, shutdown) = (host.clone(), shutdown.clone());
-                    tokio::spawn(async move {
-                        let _place = place;
-                        let talk = tokio::time::timeout(
-                            CONNECTION_TIMEOUT,
-                            serve_connection(stream, host),
-                        );
-                        let _ = shutdown.run_until_cancelled(talk).await;
-                    });
+                    let connection = serve_connection(stream, host.clone());
+                    let shutdown = shutdown.clone();
+                    tokio::spawn(shutdown.run_until_cancelled_owned(async move {
+                        let _permit = permit;
+                        let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
+                    }));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a metrics connection");
