@@ -17,7 +17,9 @@ use super::Client;
 /// Maximum messages buffered on the way to the container.
 const WAITING_MAX: usize = 4;
 /// Buffer size for reads of input, in bytes.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
+/// Maximum size of a response that [`ContainerReceiver::read_to_end`] collects, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// An open stream to a container. Dropping both directions closes it.
 #[derive(Debug)]
@@ -89,8 +91,8 @@ impl Client {
 
     async fn open_stream(&self, open: Reach) -> Result<ContainerStream> {
         let (to, requests) = mpsc::channel(WAITING_MAX);
-        let speaker = ContainerSender(to);
-        speaker.send_item(reach_request::Item::Open(open)).await?;
+        let sender = ContainerSender(to);
+        sender.send_item(reach_request::Item::Open(open)).await?;
         let mut control = self.control_client()?;
         // The call is not retried, because the command could run twice.
         let call = control.reach(ReceiverStream::new(requests));
@@ -100,7 +102,7 @@ impl Client {
         match first.and_then(|first| first.item) {
             Some(Item::Reached(names)) => Ok(ContainerStream {
                 names,
-                to: speaker,
+                to: sender,
                 from: ContainerReceiver(responses),
             }),
             _ => Err(Error::unavailable("cannot reach the node")),
@@ -124,9 +126,9 @@ impl ContainerSender {
 
     /// Sends `input`, and then its end. Returns `false` if the container is gone before.
     pub async fn forward_input(self, mut input: impl AsyncRead + Unpin) -> bool {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(read @ 1..) = input.read(&mut piece).await {
-            let data = piece.get(..read).unwrap_or_default().to_vec();
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while let Ok(read @ 1..) = input.read(&mut chunk).await {
+            let data = chunk.get(..read).unwrap_or_default().to_vec();
             if self.send_data(data).await.is_err() {
                 return false;
             }
@@ -168,7 +170,9 @@ impl ContainerReceiver {
         loop {
             match self.next().await? {
                 ContainerMessage::End(_) => return Ok(all),
-                ContainerMessage::Data(data) if all.len() + data.data.len() <= WHOLE_BYTES_MAX => {
+                ContainerMessage::Data(data)
+                    if all.len() + data.data.len() <= RESPONSE_BYTES_MAX =>
+                {
                     all.extend_from_slice(&data.data);
                 }
                 ContainerMessage::Data(_) => {
@@ -178,6 +182,3 @@ impl ContainerReceiver {
         }
     }
 }
-
-/// Maximum size of a response that `whole` collects, in bytes.
-const WHOLE_BYTES_MAX: usize = 16 << 20;

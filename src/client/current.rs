@@ -29,14 +29,10 @@ pub fn current_tasks(all: &[Task]) -> Vec<CurrentTask<'_>> {
         slot.sort_by_key(|t| std::cmp::Reverse((t.meta().created_at_ns, t.meta().version)));
         let failed = slot.iter().copied().find(|t| has_failed(t));
         let last_error = failed.map_or("", |t| task_error(t));
-        let mut is_empty = true;
-        for task in slot.iter().filter(|t| !t.is_terminal()) {
-            is_empty = false;
-            shown.push(to_current_task(task, last_error));
-        }
-        let newest = slot.first().copied();
-        if is_empty
-            && let Some(task) = newest
+        let live = slot.iter().filter(|t| !t.is_terminal());
+        shown.extend(live.map(|task| to_current_task(task, last_error)));
+        if slot.iter().all(|t| t.is_terminal())
+            && let Some(task) = slot.first()
             && has_failed(task)
             && task.desired() <= TaskState::Complete
         {

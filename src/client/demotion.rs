@@ -9,7 +9,7 @@ use skep_proto::{Code, Result};
 use super::Client;
 
 /// Polling interval for the end of a demotion.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Client {
     /// Waits until a node that is being demoted has left the Raft group. Returns `false` on
@@ -20,7 +20,7 @@ impl Client {
             match self.node(reference).await {
                 Ok(node) if !is_being_demoted(&node) => return Ok(true),
                 Ok(_) if Instant::now() >= deadline => return Ok(false),
-                Ok(_) => tokio::time::sleep(LOOK_PAUSE).await,
+                Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 // The demoted node itself serves this client, and no longer runs a manager.
                 Err(error) if error.code() == Code::NotManager => return Ok(true),
                 Err(error) => return Err(error),

@@ -56,19 +56,14 @@ pub struct ChangedObjects {
 }
 
 /// Event subscription, and the changes that it has reported since the last read.
+#[derive(Debug)]
 pub struct ChangeWatcher<'a> {
     events: Streaming<Event>,
     /// Time up to which events have been seen, Unix nanoseconds; kept by the caller for the next
     /// subscription.
     seen_ns: &'a mut i64,
-    news: PendingChanges,
+    pending: PendingChanges,
     next_read: Instant,
-}
-
-impl std::fmt::Debug for ChangeWatcher<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Follower").finish_non_exhaustive()
-    }
 }
 
 impl<'a> ChangeWatcher<'a> {
@@ -83,7 +78,7 @@ impl<'a> ChangeWatcher<'a> {
         Ok(Self {
             events: client.watch_events(watch).await?,
             seen_ns,
-            news: PendingChanges {
+            pending: PendingChanges {
                 everything: true,
                 ..PendingChanges::default()
             },
@@ -98,13 +93,13 @@ impl<'a> ChangeWatcher<'a> {
                 message = self.events.message() => match message? {
                     Some(event) => {
                         *self.seen_ns = (*self.seen_ns).max(event.at_ns.saturating_add(1));
-                        self.news.record_event(event);
+                        self.pending.record_event(event);
                     }
                     None => {
                         return Err(Error::unavailable("the manager closed the event stream"));
                     }
                 },
-                () = sleep_until(self.next_read), if !self.news.is_empty() => return Ok(()),
+                () = sleep_until(self.next_read), if !self.pending.is_empty() => return Ok(()),
             }
         }
     }
@@ -112,7 +107,7 @@ impl<'a> ChangeWatcher<'a> {
     /// Reads the changed objects. After an error, subscribe again, because changes may be lost.
     pub async fn fetch_changes(&mut self, client: &Client) -> Result<ChangedObjects> {
         let began = Instant::now();
-        let changes = std::mem::take(&mut self.news)
+        let changes = std::mem::take(&mut self.pending)
             .fetch_changed_objects(client)
             .await?;
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
@@ -205,14 +200,8 @@ impl PendingChanges {
         if !all && self.tasks_of.is_empty() {
             return Ok(None);
         }
-        let terms = if all {
-            Vec::new()
-        } else {
-            self.tasks_of
-                .iter()
-                .map(|s| filter_term("service", s))
-                .collect()
-        };
+        let services = self.tasks_of.iter().filter(|_| !all);
+        let terms: Vec<_> = services.map(|s| filter_term("service", s)).collect();
         let tasks = match client.tasks(terms).await {
             // A service was removed together with its last task.
             Err(error) if error.code() == Code::NotFound => {
@@ -258,42 +247,48 @@ mod tests {
 
     #[test]
     fn events_determine_what_to_refetch() {
-        let mut news = PendingChanges::default();
-        assert!(news.is_empty());
-        news.record_event(event(Kind::Task, "t1", Some("s1")));
-        news.record_event(event(Kind::Node, "n1", None));
+        let mut pending = PendingChanges::default();
+        assert!(pending.is_empty());
+        pending.record_event(event(Kind::Task, "t1", Some("s1")));
+        pending.record_event(event(Kind::Node, "n1", None));
         assert_eq!(
-            news.scope_to_fetch(&news.nodes),
+            pending.scope_to_fetch(&pending.nodes),
             Some(FetchScope::Ids(vec!["n1".to_owned()]))
         );
-        assert_eq!(news.scope_to_fetch(&news.services), None);
-        assert!(news.tasks_of.contains("s1") && !news.is_empty());
+        assert_eq!(pending.scope_to_fetch(&pending.services), None);
+        assert!(pending.tasks_of.contains("s1") && !pending.is_empty());
         for at in 0..=IDS_MAX {
-            news.record_event(event(Kind::Service, &at.to_string(), None));
+            pending.record_event(event(Kind::Service, &at.to_string(), None));
         }
-        assert_eq!(news.scope_to_fetch(&news.services), Some(FetchScope::All));
+        assert_eq!(
+            pending.scope_to_fetch(&pending.services),
+            Some(FetchScope::All)
+        );
     }
 
     #[test]
     fn gap_triggers_a_full_refetch() {
-        let mut news = PendingChanges::default();
-        news.record_event(Event {
+        let mut pending = PendingChanges::default();
+        pending.record_event(Event {
             missed: 3,
             ..Event::default()
         });
-        assert!(!news.is_empty());
-        assert_eq!(news.scope_to_fetch(&news.nodes), Some(FetchScope::All));
+        assert!(!pending.is_empty());
+        assert_eq!(
+            pending.scope_to_fetch(&pending.nodes),
+            Some(FetchScope::All)
+        );
     }
 
     #[test]
     fn a_flood_of_events_is_bounded() {
-        let mut news = PendingChanges::default();
+        let mut pending = PendingChanges::default();
         for at in 0..EVENTS_MAX * 2 {
-            news.record_event(event(Kind::Task, &at.to_string(), Some("s1")));
+            pending.record_event(event(Kind::Task, &at.to_string(), Some("s1")));
         }
-        assert_eq!(news.events.len(), EVENTS_MAX);
+        assert_eq!(pending.events.len(), EVENTS_MAX);
         assert_eq!(
-            news.events.last().unwrap().id,
+            pending.events.last().unwrap().id,
             (EVENTS_MAX * 2 - 1).to_string()
         );
     }

@@ -116,10 +116,8 @@ impl<'a> SlotHolds<'a> {
     pub async fn release(&mut self) -> Result<()> {
         let mut failed = None;
         for slot in std::mem::take(&mut self.slots) {
-            failed = failed.or(self
-                .send_hold_request(&slot, Duration::ZERO, false)
-                .await
-                .err());
+            let released = self.send_hold_request(&slot, Duration::ZERO, false).await;
+            failed = failed.or(released.err());
         }
         failed.map_or(Ok(()), Err)
     }

@@ -390,11 +390,8 @@ impl Client {
 
     /// Returns a service in order to update it from `version`.
     pub async fn service_for_update(&self, reference: &str, version: u64) -> Result<Service> {
-        match self
-            .get_for_update(Kind::Service, reference, version)
-            .await?
-            .object
-        {
+        let found = self.get_for_update(Kind::Service, reference, version);
+        match found.await?.object {
             Some(object::Object::Service(service)) => Ok(service),
             other => Err(unexpected_object_error("a service", other.as_ref())),
         }

@@ -15,15 +15,15 @@ use tokio::time::{Sleep, sleep};
 pub struct WriteTimeoutExemption(Arc<AtomicBool>);
 
 impl WriteTimeoutExemption {
-    pub fn set(&self, is_patient: bool) {
-        self.0.store(is_patient, Ordering::Relaxed);
+    pub fn set(&self, is_exempt: bool) {
+        self.0.store(is_exempt, Ordering::Relaxed);
     }
 }
 
 /// Stream whose writes fail when the client has taken nothing for too long.
 pub struct WriteTimeoutStream<S> {
     stream: S,
-    patience: WriteTimeoutExemption,
+    exemption: WriteTimeoutExemption,
     /// Maximum time in which the client takes nothing.
     limit: Duration,
     /// Runs while a write waits.
@@ -31,10 +31,10 @@ pub struct WriteTimeoutStream<S> {
 }
 
 impl<S> WriteTimeoutStream<S> {
-    pub fn new(stream: S, patience: WriteTimeoutExemption, limit: Duration) -> Self {
+    pub fn new(stream: S, exemption: WriteTimeoutExemption, limit: Duration) -> Self {
         Self {
             stream,
-            patience,
+            exemption,
             limit,
             stalled: None,
         }
@@ -46,7 +46,7 @@ impl<S> WriteTimeoutStream<S> {
         written: Poll<io::Result<T>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
-        if written.is_ready() || self.patience.0.load(Ordering::Relaxed) {
+        if written.is_ready() || self.exemption.0.load(Ordering::Relaxed) {
             self.stalled = None;
             return written;
         }
@@ -112,8 +112,8 @@ mod tests {
     #[tokio::test]
     async fn a_write_waits_for_a_client_but_not_forever() {
         let (mut client, server) = duplex(8);
-        let (patience, limit) = (WriteTimeoutExemption::default(), Duration::from_secs(10));
-        let mut server = WriteTimeoutStream::new(server, patience.clone(), limit);
+        let (exemption, limit) = (WriteTimeoutExemption::default(), Duration::from_secs(10));
+        let mut server = WriteTimeoutStream::new(server, exemption.clone(), limit);
         let mut bytes = [0; 32];
         let (written, read) =
             tokio::join!(server.write_all(&[1; 40]), client.read_exact(&mut bytes));
@@ -122,7 +122,7 @@ mod tests {
         server.limit = Duration::from_millis(50);
         let error = server.write_all(&[1]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        patience.set(true);
+        exemption.set(true);
         let waits = timeout(server.limit * 5, server.write_all(&[1]));
         assert!(waits.await.is_err(), "people may take their time");
     }

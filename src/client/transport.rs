@@ -36,12 +36,11 @@ pub(super) fn with_audit_source_header(transport: Transport, via: &'static str) 
 pub(super) fn in_process_transport(daemon: Routes, behalf: Option<DelegatedCaller>) -> Transport {
     Transport::new(service_fn(move |mut request: Request<Body>| {
         request.extensions_mut().insert(InProcessRequestMarker);
+        let mut refused = None;
         if let Some(behalf) = &behalf {
             request.extensions_mut().insert(behalf.clone());
+            refused = host_admin_permission_error(&behalf.caller, request.uri().path());
         }
-        let refused = behalf
-            .as_ref()
-            .and_then(|behalf| host_admin_permission_error(&behalf.caller, request.uri().path()));
         // Runs as a Tokio task of its own, because the combined stack of client and server can
         // overflow. Aborted when the caller stops waiting.
         let answer = match refused {

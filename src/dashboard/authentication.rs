@@ -11,6 +11,7 @@ use skep_proto::{Error, Result};
 
 /// Header in which browsers say whether another site caused the request.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const SIGN_IN_HINT: &str = "open the address that skep dashboard printed when it started";
 
 /// The secrets of one dashboard, and the names that it answers to.
 pub(super) struct Authenticator {
@@ -74,15 +75,11 @@ impl Authenticator {
     /// Exchanges a token for the cookie to set.
     pub fn sign_in(&self, token: &str) -> Result<String> {
         let mut first = self.first.lock();
-        let is_first = first
-            .as_ref()
-            .is_some_and(|first| constant_time_eq(token, first));
-        if is_first {
-            *first = None;
-        } else if !constant_time_eq(token, &self.token) {
+        let one_time = first.take_if(|first| constant_time_eq(token, first));
+        if one_time.is_none() && !constant_time_eq(token, &self.token) {
             return Err(
                 Error::permission("the token is invalid or has already been used")
-                    .hint("open the address that skep dashboard printed when it started"),
+                    .hint(SIGN_IN_HINT),
             );
         }
         Ok(format!(
@@ -111,7 +108,7 @@ impl Authenticator {
             return Err(Error::permission(format!(
                 "host name '{host}' is not allowed for this dashboard"
             ))
-            .hint("open the address that skep dashboard printed when it started"));
+            .hint(SIGN_IN_HINT));
         }
         let origin = text(&ORIGIN)?;
         let is_own = |origin: &str| origin.strip_prefix("http://") == Some(host);
@@ -149,8 +146,7 @@ impl Authenticator {
         if pairs.any(|(name, value)| name == wanted && constant_time_eq(value, &self.session)) {
             Ok(())
         } else {
-            Err(Error::permission("this browser is not signed in")
-                .hint("open the address that skep dashboard printed when it started"))
+            Err(Error::permission("this browser is not signed in").hint(SIGN_IN_HINT))
         }
     }
 }
@@ -182,20 +178,20 @@ mod tests {
             .collect()
     }
 
-    fn is_let_in(door: &Authenticator, pairs: &[(&'static str, &str)]) -> bool {
-        door.check_origin(&headers(pairs)).is_ok()
+    fn is_let_in(auth: &Authenticator, pairs: &[(&'static str, &str)]) -> bool {
+        auth.check_origin(&headers(pairs)).is_ok()
     }
 
     #[test]
     fn operator_page_accepts_only_local_host_names() {
-        let door = Authenticator::new(4000, None);
+        let auth = Authenticator::new(4000, None);
         for host in [
             "127.0.0.1:4000",
             "localhost:4000",
             "[::1]:4000",
             "LOCALHOST:4000",
         ] {
-            assert!(is_let_in(&door, &[("host", host)]), "{host}");
+            assert!(is_let_in(&auth, &[("host", host)]), "{host}");
         }
         let strangers = [
             "evil.example:4000",
@@ -207,41 +203,41 @@ mod tests {
             "",
         ];
         for host in strangers {
-            assert!(!is_let_in(&door, &[("host", host)]), "{host}");
+            assert!(!is_let_in(&auth, &[("host", host)]), "{host}");
         }
-        assert!(!is_let_in(&door, &[]));
+        assert!(!is_let_in(&auth, &[]));
         let two = [("host", "localhost:4000"), ("host", "localhost:4000")];
         let mut both = HeaderMap::new();
         for (_, host) in two {
             both.append(HOST, HeaderValue::from_static(host));
         }
-        assert!(door.check_origin(&both).is_err());
+        assert!(auth.check_origin(&both).is_err());
     }
 
     #[test]
     fn wall_display_accepts_host_name_and_addresses() {
-        let door = Authenticator::new(80, Some(vec!["alpha".into()]));
+        let auth = Authenticator::new(80, Some(vec!["alpha".into()]));
         for host in ["alpha", "alpha:80", "10.0.0.1", "[fd00::1]:80"] {
-            assert!(is_let_in(&door, &[("host", host)]), "{host}");
+            assert!(is_let_in(&auth, &[("host", host)]), "{host}");
         }
-        assert!(!is_let_in(&door, &[("host", "evil.example")]));
+        assert!(!is_let_in(&auth, &[("host", "evil.example")]));
     }
 
     #[test]
     fn cross_site_requests_are_rejected() {
-        let door = Authenticator::new(4000, None);
+        let auth = Authenticator::new(4000, None);
         let host = ("host", "localhost:4000");
         assert!(is_let_in(
-            &door,
+            &auth,
             &[host, ("origin", "http://localhost:4000")]
         ));
-        assert!(is_let_in(&door, &[host, ("sec-fetch-site", "same-origin")]));
+        assert!(is_let_in(&auth, &[host, ("sec-fetch-site", "same-origin")]));
         for origin in ["http://localhost:4001", "https://evil.example", "null"] {
-            assert!(!is_let_in(&door, &[host, ("origin", origin)]), "{origin}");
+            assert!(!is_let_in(&auth, &[host, ("origin", origin)]), "{origin}");
         }
         for site in ["cross-site", "same-site"] {
             assert!(
-                !is_let_in(&door, &[host, ("sec-fetch-site", site)]),
+                !is_let_in(&auth, &[host, ("sec-fetch-site", site)]),
                 "{site}"
             );
         }
@@ -249,25 +245,25 @@ mod tests {
 
     #[test]
     fn token_becomes_a_cookie_and_first_token_is_single_use() {
-        let door = Authenticator::new(4000, None);
-        let once = door.one_time_token();
-        let cookie = door.sign_in(&once).unwrap();
-        assert!(door.sign_in(&once).is_err());
-        assert!(door.sign_in("").is_err());
-        assert!(door.sign_in(&door.token()[1..]).is_err());
-        assert_eq!(door.sign_in(door.token()).unwrap(), cookie);
+        let auth = Authenticator::new(4000, None);
+        let once = auth.one_time_token();
+        let cookie = auth.sign_in(&once).unwrap();
+        assert!(auth.sign_in(&once).is_err());
+        assert!(auth.sign_in("").is_err());
+        assert!(auth.sign_in(&auth.token()[1..]).is_err());
+        assert_eq!(auth.sign_in(auth.token()).unwrap(), cookie);
         assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"));
         let pair = cookie.split(';').next().unwrap();
         let sent = format!("other=1; {pair}");
-        assert!(door.check_session(&headers(&[("cookie", &sent)])).is_ok());
-        assert!(door.check_session(&headers(&[])).is_err());
+        assert!(auth.check_session(&headers(&[("cookie", &sent)])).is_ok());
+        assert!(auth.check_session(&headers(&[])).is_err());
         assert!(
-            door.check_session(&headers(&[("cookie", "skep-4000=")]))
+            auth.check_session(&headers(&[("cookie", "skep-4000=")]))
                 .is_err()
         );
         let elsewhere = pair.replace("4000", "4001");
         assert!(
-            door.check_session(&headers(&[("cookie", &elsewhere)]))
+            auth.check_session(&headers(&[("cookie", &elsewhere)]))
                 .is_err()
         );
     }

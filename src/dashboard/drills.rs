@@ -18,7 +18,7 @@ use crate::drill::{self, CallSample, LeaderFailureMode, Manager, Options, Progre
 /// Validity period of the drill's certificate.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(3600);
 /// Interval of messages to the page.
-const TELL_INTERVAL: Duration = Duration::from_millis(80);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(80);
 
 /// Lets one drill run at a time.
 #[derive(Debug, Clone, Default)]
@@ -27,15 +27,7 @@ pub(super) struct DrillRunner(Arc<Mutex<()>>);
 /// A request for a drill.
 #[derive(Debug, Deserialize)]
 pub(super) struct DrillRequest {
-    mode: FailureMode,
-}
-
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum FailureMode {
-    Kill,
-    Stop,
-    Cut,
+    mode: LeaderFailureMode,
 }
 
 impl DrillRunner {
@@ -44,7 +36,7 @@ impl DrillRunner {
     pub async fn run(
         &self,
         client: &Client,
-        wanted: &DrillRequest,
+        request: &DrillRequest,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
         let turn = self.0.clone().try_lock_owned();
         let turn = turn.map_err(|_| Error::precondition("another drill is running"))?;
@@ -55,11 +47,7 @@ impl DrillRunner {
         drill::plan_failover(&nodes)?;
         let managers = Manager::connect_all(&nodes, credentials);
         let options = Options {
-            mode: match wanted.mode {
-                FailureMode::Kill => LeaderFailureMode::Kill,
-                FailureMode::Stop => LeaderFailureMode::Stop,
-                FailureMode::Cut => LeaderFailureMode::Cut,
-            },
+            mode: request.mode,
             ..Options::default()
         };
         let progress = Progress::default();
@@ -68,42 +56,33 @@ impl DrillRunner {
             let _turn = turn;
             drill::run_with_progress(&managers, &options, 1, &watched).await
         });
-        let teller = Some(ProgressReporter {
+        let reporter = Some(ProgressReporter {
             round,
             progress,
             began: Instant::now(),
             seen: 0,
-            is_begun: false,
+            has_sent_clients: false,
         });
-        Ok(stream::unfold(teller, |teller| async move {
-            let mut teller = teller?;
-            tokio::time::sleep(TELL_INTERVAL).await;
-            let is_over = teller.round.is_finished();
-            let mut message = teller.next_update();
+        Ok(stream::unfold(reporter, |reporter| async move {
+            let mut reporter = reporter?;
+            tokio::time::sleep(UPDATE_INTERVAL).await;
+            let is_over = reporter.round.is_finished();
+            let mut message = reporter.next_update();
             if !is_over {
-                return Some((response::encode_json_line(&message), Some(teller)));
+                return Some((response::encode_json_line(&message), Some(reporter)));
             }
-            let (name, value) = drill_result_message(teller.round.await);
+            let aborted = |error| Err(Error::internal(format!("the drill was aborted: {error}")));
+            let (name, value) = match reporter.round.await.unwrap_or_else(aborted) {
+                Ok(report) => {
+                    let all = drill::format_json(&[report]);
+                    let round = all.pointer("/rounds/0").cloned();
+                    ("report", round.unwrap_or_default())
+                }
+                Err(error) => ("error", error_json(&error)),
+            };
             message.insert(name.to_owned(), value);
             Some((response::encode_json_line(&message), None))
         }))
-    }
-}
-
-fn drill_result_message(
-    round: Result<Result<Report>, tokio::task::JoinError>,
-) -> (&'static str, Value) {
-    match round {
-        Ok(Ok(report)) => {
-            let all = drill::format_json(&[report]);
-            let first = all.get("rounds").and_then(|rounds| rounds.get(0));
-            ("report", first.cloned().unwrap_or_default())
-        }
-        Ok(Err(error)) => ("error", error_json(&error)),
-        Err(error) => {
-            let error = Error::internal(format!("the drill was aborted: {error}"));
-            ("error", error_json(&error))
-        }
     }
 }
 
@@ -114,7 +93,7 @@ struct ProgressReporter {
     began: Instant,
     /// Number of calls that were already sent to the page.
     seen: usize,
-    is_begun: bool,
+    has_sent_clients: bool,
 }
 
 impl ProgressReporter {
@@ -126,19 +105,19 @@ impl ProgressReporter {
     /// Returns the progress since the last message.
     fn next_update(&mut self) -> Map<String, Value> {
         let mut message = Map::new();
-        let mut tell = |name: &str, value: Value| drop(message.insert(name.to_owned(), value));
-        tell("now", json!(self.elapsed_ms(Instant::now())));
+        let mut add = |name: &str, value: Value| drop(message.insert(name.to_owned(), value));
+        add("now", json!(self.elapsed_ms(Instant::now())));
         let clients = self.progress.clients();
-        if !self.is_begun && !clients.is_empty() {
-            self.is_begun = true;
+        if !self.has_sent_clients && !clients.is_empty() {
+            self.has_sent_clients = true;
             let clients = clients.iter();
             let clients = clients.map(|c| json!({"at": c.at, "call": drill::call_label(c.call)}));
-            tell("clients", clients.collect());
-            tell("step", json!("Test clients are sending reads and writes"));
+            add("clients", clients.collect());
+            add("step", json!("Test clients are sending reads and writes"));
         }
         if let Some(at) = self.progress.leader_failed_at() {
-            tell("ended", json!(self.elapsed_ms(at)));
-            tell(
+            add("ended", json!(self.elapsed_ms(at)));
+            add(
                 "step",
                 json!("The leader is down; checking for lost writes"),
             );
@@ -149,7 +128,7 @@ impl ProgressReporter {
             let (started, ended) = (self.elapsed_ms(s.started), self.elapsed_ms(s.ended));
             json!([s.client, started, ended, s.result.is_ok()])
         };
-        tell("calls", samples.iter().map(call).collect());
+        add("calls", samples.iter().map(call).collect());
         message
     }
 }

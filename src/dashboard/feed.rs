@@ -17,21 +17,21 @@ use super::viewer::ViewerHub;
 /// Polling interval for the managers' reachability, which has no events.
 const MANAGERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval for problems, which have no events either.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const PROBLEMS_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before the next try after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the viewers' state up to date while there are any; never returns.
-pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
+pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     // Begins with all events that the manager keeps; 0 would ask for none.
     let mut seen_ns = 1;
     loop {
-        board.wait_for_viewer().await;
-        match watch_swarm(&client, &board, &mut seen_ns).await {
-            Ok(()) => board.mark_stale(),
+        hub.wait_for_viewer().await;
+        match watch_swarm(&client, &hub, &mut seen_ns).await {
+            Ok(()) => hub.mark_stale(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
-                board.set_feed_error(Some(Outage::from(&error)));
+                hub.set_feed_error(Some(Outage::from(&error)));
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -39,40 +39,40 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
 }
 
 /// Follows the swarm until an error, or until there are no viewers.
-async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
-    let mut follower = ChangeWatcher::start(client, seen_ns).await?;
+async fn watch_swarm(client: &Client, hub: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
+    let mut watcher = ChangeWatcher::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
-    publish_changes(board, &follower.fetch_changes(client).await?);
-    publish_problems(client, board).await?;
-    board.publish_snapshot(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
-    board.set_feed_error(None);
+    publish_changes(hub, &watcher.fetch_changes(client).await?);
+    publish_problems(client, hub).await?;
+    hub.publish_snapshot(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
+    hub.set_feed_error(None);
 
-    let mut reach = interval(MANAGERS_INTERVAL);
-    reach.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut look = interval(LOOK_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut managers_poll = interval(MANAGERS_INTERVAL);
+    managers_poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut problems_poll = interval(PROBLEMS_INTERVAL);
+    problems_poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_watched = true;
     loop {
         tokio::select! {
-            changed = follower.wait_for_changes() => {
+            changed = watcher.wait_for_changes() => {
                 changed?;
-                publish_changes(board, &follower.fetch_changes(client).await?);
+                publish_changes(hub, &watcher.fetch_changes(client).await?);
             }
-            _ = reach.tick() => publish_changes(board, &fetch_managers(client).await?),
-            _ = look.tick() => {
+            _ = managers_poll.tick() => publish_changes(hub, &fetch_managers(client).await?),
+            _ = problems_poll.tick() => {
                 // Stops only at the second check without viewers, because a page may be reloading.
-                if !is_watched && !board.has_viewers() {
+                if !is_watched && !hub.has_viewers() {
                     return Ok(());
                 }
-                is_watched = board.has_viewers();
-                publish_problems(client, board).await?;
+                is_watched = hub.has_viewers();
+                publish_problems(client, hub).await?;
             }
         }
     }
 }
 
-fn publish_changes(board: &ViewerHub, changes: &ChangedObjects) {
-    board.update(|snapshot, delta| {
+fn publish_changes(hub: &ViewerHub, changes: &ChangedObjects) {
+    hub.update(|snapshot, delta| {
         if let Some(nodes) = &changes.nodes {
             let each = nodes.found.iter().map(|n| (n.id(), view::Node::from(n)));
             snapshot.update_objects(delta, snapshot::Kind::Node, &nodes.scope, each);
@@ -110,9 +110,9 @@ fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Fet
 }
 
 /// Reads the swarm's problems, and sends them to the viewers if they have changed.
-async fn publish_problems(client: &Client, board: &ViewerHub) -> Result<()> {
+async fn publish_problems(client: &Client, hub: &ViewerHub) -> Result<()> {
     let problems = client.explain("").await?.problems;
     let problems: Vec<view::Problem<'_>> = problems.iter().map(Into::into).collect();
-    board.update(|snapshot, delta| snapshot.update_problems(delta, &problems));
+    hub.update(|snapshot, delta| snapshot.update_problems(delta, &problems));
     Ok(())
 }

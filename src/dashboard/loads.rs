@@ -12,6 +12,7 @@ use skep_proto::v1::{Load, LoadPoint, LoadRequest, LoadResponse};
 use skep_proto::{Code, Result};
 use tokio::time::{Instant, sleep};
 
+use super::calls::ObjectRef;
 use super::snapshot;
 use super::view::MS;
 use super::viewer::ViewerHub;
@@ -27,12 +28,12 @@ const HOUR_NS: i64 = 3_600_000_000_000;
 const MINUTE_NS: i64 = 60_000_000_000;
 
 /// Sends load measurements to the viewers for as long as the process runs.
-pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
+pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     let mut past_at: Option<Instant> = None;
     loop {
-        board.wait_for_viewer().await;
+        hub.wait_for_viewer().await;
         let is_old = past_at.is_none_or(|at| at.elapsed() >= PAST_INTERVAL);
-        let pause = match publish_load(&client, &board, is_old).await {
+        let pause = match publish_load(&client, &hub, is_old).await {
             Ok(()) => INTERVAL,
             Err(error) if error.code() == Code::Unsupported => UNKNOWN_INTERVAL,
             Err(error) => {
@@ -47,7 +48,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     }
 }
 
-async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<()> {
+async fn publish_load(client: &Client, hub: &ViewerHub, past: bool) -> Result<()> {
     let request = LoadRequest {
         past_ns: if past { HOUR_NS } else { 0 },
         step_ns: if past { MINUTE_NS } else { 0 },
@@ -55,20 +56,19 @@ async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<
         ..LoadRequest::default()
     };
     let load = client.resource_usage(request).await?;
-    let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
-    let at = now_ns / 1_000_000;
+    let at = jiff::Timestamp::now().as_millisecond();
     if past {
         let message = json!({ "at": at, "past": usage_history_by_id(&load) });
-        board.publish_load_history(&snapshot::to_json(&message));
+        hub.publish_load_history(&snapshot::to_json(&message));
     } else {
         let message = json!({ "at": at, "now": current_usage_by_id(&load) });
-        board.publish_load(&snapshot::to_json(&message));
+        hub.publish_load(&snapshot::to_json(&message));
     }
     Ok(())
 }
 
 /// Current load of one host, service or task.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 struct CurrentLoad {
     cpu: f64,
     memory: i64,
@@ -126,25 +126,17 @@ fn usage_per_minute(points: &[LoadPoint], end_ns: i64) -> LoadHistory {
     let first = by_minute.keys().next_back().copied().unwrap_or_default();
     let mut hour = LoadHistory::default();
     for minute in (0..=first.min(HOUR_NS / MINUTE_NS)).rev() {
-        let now = by_minute
-            .get(&minute)
-            .map(|point| CurrentLoad::from(*point));
-        hour.cpu.push(now.map_or(0.0, |now| now.cpu));
-        hour.memory.push(now.map_or(0, |now| now.memory));
-        hour.connections
-            .push(now.map_or(0.0, |now| now.connections));
+        let point = by_minute.get(&minute).copied();
+        let load = point.map(CurrentLoad::from).unwrap_or_default();
+        hour.cpu.push(load.cpu);
+        hour.memory.push(load.memory);
+        hour.connections.push(load.connections);
     }
     hour
 }
 
-/// A request for the load of a service's tasks.
-#[derive(Debug, Deserialize)]
-pub(super) struct TaskLoadRequest {
-    of: String,
-}
-
 /// Returns the current load of a service's tasks by their ids.
-pub(super) async fn fetch_task_usage(client: &Client, of: TaskLoadRequest) -> Result<Value> {
+pub(super) async fn fetch_task_usage(client: &Client, of: ObjectRef) -> Result<Value> {
     let request = LoadRequest {
         services: vec![of.of],
         ..LoadRequest::default()

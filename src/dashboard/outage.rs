@@ -49,9 +49,9 @@ impl From<&Error> for Outage {
 }
 
 /// Probes the swarm with linearizable reads while there are viewers; never returns.
-pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
+pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     loop {
-        board.wait_for_viewer().await;
+        hub.wait_for_viewer().await;
         // Stays pending during the outage, because its retries move the client to the next manager.
         let mut probe = pin!(client.state_version());
         let answer = loop {
@@ -60,11 +60,11 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
                 Err(_) => tokio::select! {
                     biased;
                     answer = &mut probe => break answer,
-                    outage = diagnose_outage(&client) => board.set_outage(Some(outage)),
+                    outage = diagnose_outage(&client) => hub.set_outage(Some(outage)),
                 },
             }
         };
-        board.set_outage(match answer {
+        hub.set_outage(match answer {
             Ok(_) => None,
             // Older managers lack the call; the feed still reports its own errors.
             Err(error) if error.code() == Code::Unsupported => None,

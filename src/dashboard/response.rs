@@ -28,14 +28,14 @@ const HEADERS: &[(&str, &str)] = &[
 ];
 
 fn build_response(status: StatusCode, kind: &'static str, body: Body) -> HttpResponse {
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    let headers = answer.headers_mut();
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     for (name, value) in HEADERS {
         headers.insert(*name, HeaderValue::from_static(value));
     }
-    answer
+    response
 }
 
 /// Returns a complete response.
@@ -46,16 +46,16 @@ pub(super) fn bytes_response(kind: &'static str, body: impl Into<Bytes>) -> Http
 /// Returns a streamed response with backpressure: the browser's reading sets the pace.
 pub(super) fn streaming_response(
     kind: &'static str,
-    pieces: impl Stream<Item = Bytes> + Send + 'static,
+    chunks: impl Stream<Item = Bytes> + Send + 'static,
 ) -> HttpResponse {
-    build_response(StatusCode::OK, kind, streaming_body(pieces))
+    build_response(StatusCode::OK, kind, streaming_body(chunks))
 }
 
 /// Returns a response of JSON values, one a line.
 pub(super) fn json_lines_response(
-    pieces: impl Stream<Item = Bytes> + Send + 'static,
+    chunks: impl Stream<Item = Bytes> + Send + 'static,
 ) -> HttpResponse {
-    streaming_response("application/x-ndjson", pieces)
+    streaming_response("application/x-ndjson", chunks)
 }
 
 /// Writes a JSON value and the end of its line.
@@ -80,9 +80,9 @@ pub(super) fn error_response(error: &Error) -> HttpResponse {
         Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         Code::Invalid | Code::Ambiguous | Code::Unsupported => StatusCode::BAD_REQUEST,
     };
-    let mut answer = json_response(&error_json(error));
-    *answer.status_mut() = status;
-    answer
+    let mut response = json_response(&error_json(error));
+    *response.status_mut() = status;
+    response
 }
 
 /// Returns an error as JSON for the page.

@@ -55,15 +55,15 @@ pub struct Dashboard {
     listener: TcpListener,
     /// Host and port for browsers.
     host: String,
-    room: Arc<ServerState>,
+    state: Arc<ServerState>,
 }
 
 /// State that the request handlers share.
 #[derive(Debug)]
 struct ServerState {
     client: Arc<Client>,
-    door: Authenticator,
-    board: Arc<ViewerHub>,
+    authenticator: Authenticator,
+    hub: Arc<ViewerHub>,
     shells: ShellRegistry,
     drills: DrillRunner,
     writable: bool,
@@ -92,10 +92,10 @@ impl Dashboard {
         Ok(Self {
             listener,
             host,
-            room: Arc::new(ServerState {
+            state: Arc::new(ServerState {
                 client: Arc::new(client),
-                door: Authenticator::new(addr.port(), names),
-                board: Arc::new(ViewerHub::new(writable)),
+                authenticator: Authenticator::new(addr.port(), names),
+                hub: Arc::new(ViewerHub::new(writable)),
                 shells: ShellRegistry::default(),
                 drills: DrillRunner::default(),
                 writable,
@@ -105,12 +105,12 @@ impl Dashboard {
 
     /// Returns the dashboard's URL with the token.
     pub fn url(&self) -> String {
-        self.url_with_token(self.room.door.token())
+        self.url_with_token(self.state.authenticator.token())
     }
 
     /// Returns a URL that admits one browser, once.
     pub fn one_time_url(&self) -> String {
-        self.url_with_token(&self.room.door.one_time_token())
+        self.url_with_token(&self.state.authenticator.one_time_token())
     }
 
     fn url_with_token(&self, token: &str) -> String {
@@ -119,10 +119,10 @@ impl Dashboard {
 
     /// Serves browsers until the process ends.
     pub async fn serve(self) {
-        let (client, board) = (&self.room.client, &self.room.board);
-        tokio::spawn(feed::run(client.clone(), board.clone()));
-        tokio::spawn(outage::run(client.clone(), board.clone()));
-        tokio::spawn(loads::run(client.clone(), board.clone()));
+        let (client, hub) = (&self.state.client, &self.state.hub);
+        tokio::spawn(feed::run(client.clone(), hub.clone()));
+        tokio::spawn(outage::run(client.clone(), hub.clone()));
+        tokio::spawn(loads::run(client.clone(), hub.clone()));
         let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         while let Ok(slot) = slots.clone().acquire_owned().await {
             let stream = match self.listener.accept().await {
@@ -133,10 +133,10 @@ impl Dashboard {
                     continue;
                 }
             };
-            let room = self.room.clone();
+            let state = self.state.clone();
             tokio::spawn(async move {
                 let _slot = slot;
-                if let Err(error) = serve_connection(stream, room).await {
+                if let Err(error) = serve_connection(stream, state).await {
                     tracing::debug!(%error, "browser connection failed");
                 }
             });
@@ -144,11 +144,11 @@ impl Dashboard {
     }
 }
 
-async fn serve_connection(stream: TcpStream, room: Arc<ServerState>) -> io::Result<()> {
+async fn serve_connection(stream: TcpStream, state: Arc<ServerState>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let stream = WriteTimeoutStream::new(stream, WriteTimeoutExemption::default(), STALL_TIMEOUT);
     let respond = |request| async {
-        let response = room.handle_request(request).await;
+        let response = state.handle_request(request).await;
         response.unwrap_or_else(|error| error_response(&error))
     };
     server::serve(&server::http1_builder(REQUEST_TIMEOUT), stream, respond).await
@@ -172,10 +172,10 @@ impl ServerState {
                 _ => Err(Error::invalid("method", "must be GET")),
             };
         };
-        self.door.check_origin(&head.headers)?;
+        self.authenticator.check_origin(&head.headers)?;
         if call == "stream" && head.method == Method::GET {
-            self.door.check_session(&head.headers)?;
-            let messages = self.board.clone().viewer_stream();
+            self.authenticator.check_session(&head.headers)?;
+            let messages = self.hub.clone().viewer_stream();
             return Ok(response::streaming_response("text/event-stream", messages));
         }
         if head.method != Method::POST {
@@ -184,14 +184,14 @@ impl ServerState {
         require_json_content_type(&head.headers)?;
         if call == "enter" {
             let SignInRequest { token } = read_json(body).await?;
-            let cookie = self.door.sign_in(&token)?;
+            let cookie = self.authenticator.sign_in(&token)?;
             let mut answer = response::json_response(&json!({}));
             let cookie = HeaderValue::from_str(&cookie)
                 .map_err(|e| Error::internal(format!("cannot set the cookie: {e}")))?;
             answer.headers_mut().insert(SET_COOKIE, cookie);
             return Ok(answer);
         }
-        self.door.check_session(&head.headers)?;
+        self.authenticator.check_session(&head.headers)?;
         self.handle_api_call(call, body).await
     }
 

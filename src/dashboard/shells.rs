@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -78,7 +78,7 @@ impl ShellRegistry {
     pub async fn open(
         &self,
         client: &Client,
-        wanted: ShellRequest,
+        request: ShellRequest,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
         if self.0.lock().len() >= SHELLS_MAX {
             return Err(Error::new(
@@ -92,49 +92,46 @@ impl ShellRegistry {
             env: vec!["TERM=xterm-256color".to_owned()],
             stdin: true,
             tty: true,
-            size: Some(wanted.size.into()),
+            size: Some(request.size.into()),
             ..ExecCommand::default()
         };
-        let line = client
-            .open_container_stream(&wanted.task, What::Exec(exec))
+        let connection = client
+            .open_container_stream(&request.task, What::Exec(exec))
             .await?;
         let id = format!("{:032x}", rand::random::<u128>());
-        self.0.lock().insert(id.clone(), line.to);
-        let first = json!({ "id": id });
+        self.0.lock().insert(id.clone(), connection.to);
+        let first = response::encode_json_line(&json!({ "id": id }));
         let shell = Shell {
             id,
             all: self.clone(),
-            from: line.from,
+            from: connection.from,
         };
-        let state = (Some(first), Some(shell));
-        Ok(stream::unfold(state, |(first, shell)| async move {
-            if let Some(first) = first {
-                return Some((response::encode_json_line(&first), (None, shell)));
-            }
+        let output = stream::unfold(Some(shell), |shell| async move {
             let mut shell = shell?;
             let (part, is_over) = to_browser_message(shell.from.next().await);
-            let rest = if is_over { None } else { Some(shell) };
-            Some((response::encode_json_line(&part), (None, rest)))
-        }))
+            let rest = (!is_over).then_some(shell);
+            Some((response::encode_json_line(&part), rest))
+        });
+        Ok(stream::iter([first]).chain(output))
     }
 
     /// Passes input to a shell.
     pub async fn send_input(&self, typed: ShellInput) -> Result<Value> {
-        let speaker = self.0.lock().get(&typed.id).cloned();
-        let speaker = speaker.ok_or_else(|| Error::precondition("this shell has exited"))?;
+        let sender = self.0.lock().get(&typed.id).cloned();
+        let sender = sender.ok_or_else(|| Error::precondition("this shell has exited"))?;
         if let Some(size) = typed.size {
-            speaker.resize_terminal(size.into()).await?;
+            sender.resize_terminal(size.into()).await?;
         }
         if !typed.input.is_empty() {
-            speaker.send_data(typed.input.into_bytes()).await?;
+            sender.send_data(typed.input.into_bytes()).await?;
         }
         Ok(json!({}))
     }
 }
 
 /// Returns a message for the page, and whether it is the last one.
-fn to_browser_message(heard: Result<ContainerMessage>) -> (Value, bool) {
-    match heard {
+fn to_browser_message(message: Result<ContainerMessage>) -> (Value, bool) {
+    match message {
         Ok(ContainerMessage::Data(data)) => {
             (json!({ "data": BASE64_STANDARD.encode(&data.data) }), false)
         }

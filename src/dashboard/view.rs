@@ -48,7 +48,7 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
         let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
         let error = match manager {
             Some(manager) if !manager.problem.is_empty() => manager.problem.as_str(),
-            _ => engine.map_or("", |e| e.error.as_str()),
+            _ => node.engine_error().unwrap_or_default(),
         };
         Self {
             id: node.id(),

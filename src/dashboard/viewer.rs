@@ -36,9 +36,9 @@ struct HubState {
     /// Name of the swarm; `None` until all objects are read, and while they are outdated.
     name: Option<String>,
     /// Newest message with the load of the past hour.
-    past: Option<Bytes>,
+    load_history: Option<Bytes>,
     /// Message with the present snapshot, which new viewers share. Made for the first of them.
-    whole: Option<Bytes>,
+    cached_snapshot: Option<Bytes>,
     /// Result of the last probe of the swarm.
     outage: Option<Outage>,
     /// Error that ended the feed, until it has read all objects again.
@@ -90,21 +90,20 @@ impl ViewerHub {
     }
 
     /// Edits the known state, and sends the changes to the viewers.
-    pub fn update<T>(&self, edit: impl FnOnce(&mut Snapshot, &mut Delta) -> T) -> T {
+    pub fn update(&self, edit: impl FnOnce(&mut Snapshot, &mut Delta)) {
         let mut state = self.state.lock();
         let mut delta = Delta::default();
-        let result = edit(&mut state.snapshot, &mut delta);
+        edit(&mut state.snapshot, &mut delta);
         if delta.is_empty() {
-            return result;
+            return;
         }
-        state.whole = None;
+        state.cached_snapshot = None;
         // Before the first snapshot, a viewer has no state that a delta could change.
         if state.name.is_some() {
             let _ = self
                 .messages
                 .send(format_event("delta", &delta.to_json(&[])));
         }
-        result
     }
 
     /// Sends the first snapshot to the viewers, once all objects are read.
@@ -112,9 +111,9 @@ impl ViewerHub {
         let mut state = self.state.lock();
         if state.name.as_deref() != Some(name) {
             state.name = Some(name.to_owned());
-            state.whole = None;
+            state.cached_snapshot = None;
             let first = self.snapshot_message(&mut state);
-            for message in first.into_iter().chain(state.past.clone()) {
+            for message in first.into_iter().chain(state.load_history.clone()) {
                 let _ = self.messages.send(message);
             }
         }
@@ -124,7 +123,7 @@ impl ViewerHub {
     pub fn publish_load_history(&self, load: &str) {
         let message = format_event("load", load);
         let mut state = self.state.lock();
-        state.past = Some(message.clone());
+        state.load_history = Some(message.clone());
         // Viewers get load only after a snapshot, because the page ignores load of unknown objects.
         if state.name.is_some() {
             let _ = self.messages.send(message);
@@ -142,7 +141,7 @@ impl ViewerHub {
     pub fn mark_stale(&self) {
         let mut state = self.state.lock();
         state.name = None;
-        state.whole = None;
+        state.cached_snapshot = None;
     }
 
     /// Records the result of a probe of the swarm.
@@ -166,15 +165,15 @@ impl ViewerHub {
 
     fn snapshot_message(&self, state: &mut HubState) -> Option<Bytes> {
         let name = state.name.as_ref()?;
-        if state.whole.is_none() {
+        if state.cached_snapshot.is_none() {
             let more = [
                 ("name", to_json(name)),
                 ("writable", to_json(&self.writable)),
             ];
             let text = state.snapshot.to_full_delta().to_json(&more);
-            state.whole = Some(format_event("snapshot", &text));
+            state.cached_snapshot = Some(format_event("snapshot", &text));
         }
-        state.whole.clone()
+        state.cached_snapshot.clone()
     }
 
     /// Subscribes a viewer: returns the current state, if it is known, and all later messages.
@@ -182,12 +181,16 @@ impl ViewerHub {
         let mut state = self.state.lock();
         let messages = self.messages.subscribe();
         let snapshot = self.snapshot_message(&mut state);
-        let past = state.past.clone().filter(|_| snapshot.is_some());
+        let load_history = state.load_history.clone().filter(|_| snapshot.is_some());
         let outage = state.current_outage().map(|_| state.status_message());
         drop(state);
         self.joined.notify_waiters();
         (
-            past.into_iter().chain(snapshot).chain(outage).collect(),
+            load_history
+                .into_iter()
+                .chain(snapshot)
+                .chain(outage)
+                .collect(),
             messages,
         )
     }
@@ -196,7 +199,7 @@ impl ViewerHub {
     pub fn viewer_stream(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
         let (ready, messages) = self.subscribe();
         let viewer = Viewer {
-            board: self,
+            hub: self,
             ready,
             messages,
             status_at: Instant::now() + STATUS_INTERVAL,
@@ -209,7 +212,7 @@ impl ViewerHub {
 }
 
 struct Viewer {
-    board: Arc<ViewerHub>,
+    hub: Arc<ViewerHub>,
     /// Initial messages, in reverse order.
     ready: Vec<Bytes>,
     messages: broadcast::Receiver<Bytes>,
@@ -219,10 +222,10 @@ struct Viewer {
 
 impl Drop for Viewer {
     fn drop(&mut self) {
-        let mut state = self.board.state.lock();
+        let mut state = self.hub.state.lock();
         // This is the last one: the next may come much later.
-        if self.board.messages.receiver_count() <= 1 {
-            state.whole = None;
+        if self.hub.messages.receiver_count() <= 1 {
+            state.cached_snapshot = None;
         }
     }
 }
@@ -236,12 +239,10 @@ impl Viewer {
             match timeout_at(self.status_at, self.messages.recv()).await {
                 Err(_) => {
                     self.status_at = Instant::now() + STATUS_INTERVAL;
-                    return Some(self.board.state.lock().status_message());
+                    return Some(self.hub.state.lock().status_message());
                 }
                 Ok(Ok(message)) => return Some(message),
-                Ok(Err(RecvError::Lagged(_))) => {
-                    (self.ready, self.messages) = self.board.subscribe()
-                }
+                Ok(Err(RecvError::Lagged(_))) => (self.ready, self.messages) = self.hub.subscribe(),
                 Ok(Err(RecvError::Closed)) => return None,
             }
         }
@@ -256,8 +257,8 @@ mod tests {
     use super::super::snapshot::Kind;
     use super::*;
 
-    fn size(board: &ViewerHub, size: usize) {
-        board.update(|snapshot, delta| {
+    fn size(hub: &ViewerHub, size: usize) {
+        hub.update(|snapshot, delta| {
             let node = serde_json::json!({"id": "a", "size": size});
             snapshot.update_objects(delta, Kind::Node, &FetchScope::All, [("a", node)]);
         });
@@ -270,10 +271,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_viewer_gets_a_snapshot_and_then_deltas() {
-        let board = Arc::new(ViewerHub::new(true));
-        let mut early = Box::pin(board.clone().viewer_stream());
-        size(&board, 1);
-        board.publish_snapshot("default");
+        let hub = Arc::new(ViewerHub::new(true));
+        let mut early = Box::pin(hub.clone().viewer_stream());
+        size(&hub, 1);
+        hub.publish_snapshot("default");
         let first = next(&mut early).await;
         assert!(first.starts_with("event: snapshot\ndata: {"), "{first}");
         assert!(
@@ -281,24 +282,24 @@ mod tests {
             "{first}"
         );
         assert!(first.contains(r#""writable":true"#), "{first}");
-        size(&board, 2);
+        size(&hub, 2);
         let second = next(&mut early).await;
         assert_eq!(
             second,
             "event: delta\ndata: {\"nodes\":[{\"id\":\"a\",\"size\":2}]}\n\n"
         );
-        let mut late = Box::pin(board.clone().viewer_stream());
+        let mut late = Box::pin(hub.clone().viewer_stream());
         assert!(next(&mut late).await.contains(r#""size":2"#));
     }
 
     #[tokio::test]
     async fn a_slow_viewer_gets_a_new_snapshot_instead_of_a_backlog() {
-        let board = Arc::new(ViewerHub::new(false));
-        board.publish_snapshot("default");
-        let mut slow = Box::pin(board.clone().viewer_stream());
+        let hub = Arc::new(ViewerHub::new(false));
+        hub.publish_snapshot("default");
+        let mut slow = Box::pin(hub.clone().viewer_stream());
         assert!(next(&mut slow).await.starts_with("event: snapshot"));
         for at in 0..BEHIND_MAX * 3 {
-            size(&board, at);
+            size(&hub, at);
         }
         let last = format!("\"size\":{}", BEHIND_MAX * 3 - 1);
         let message = next(&mut slow).await;
@@ -306,55 +307,54 @@ mod tests {
             message.starts_with("event: snapshot") && message.contains(&last),
             "{message}"
         );
-        size(&board, 1000);
+        size(&hub, 1000);
         assert!(next(&mut slow).await.starts_with("event: delta"));
     }
 
     #[tokio::test]
     async fn viewers_share_a_snapshot_until_it_changes_or_is_unused() {
-        let board = Arc::new(ViewerHub::new(false));
-        let whole = |board: &ViewerHub| {
-            board
-                .state
+        let hub = Arc::new(ViewerHub::new(false));
+        let cached_snapshot = |hub: &ViewerHub| {
+            hub.state
                 .lock()
-                .whole
+                .cached_snapshot
                 .as_ref()
-                .map(|whole| whole.as_ptr())
+                .map(|cached_snapshot| cached_snapshot.as_ptr())
         };
-        size(&board, 1);
-        board.publish_snapshot("default");
-        let mut viewers = [0; 2].map(|_| Box::pin(board.clone().viewer_stream()));
+        size(&hub, 1);
+        hub.publish_snapshot("default");
+        let mut viewers = [0; 2].map(|_| Box::pin(hub.clone().viewer_stream()));
         for viewer in &mut viewers {
             let message = viewer.next().await.unwrap();
-            assert_eq!(whole(&board), Some(message.as_ptr()));
+            assert_eq!(cached_snapshot(&hub), Some(message.as_ptr()));
         }
-        size(&board, 1);
-        assert!(whole(&board).is_some(), "nothing has changed");
-        size(&board, 2);
-        assert_eq!(whole(&board), None);
-        let mut late = Box::pin(board.clone().viewer_stream());
+        size(&hub, 1);
+        assert!(cached_snapshot(&hub).is_some(), "nothing has changed");
+        size(&hub, 2);
+        assert_eq!(cached_snapshot(&hub), None);
+        let mut late = Box::pin(hub.clone().viewer_stream());
         assert!(next(&mut late).await.contains(r#""size":2"#));
         drop(viewers);
-        assert!(whole(&board).is_some());
+        assert!(cached_snapshot(&hub).is_some());
         drop(late);
-        assert_eq!(whole(&board), None);
+        assert_eq!(cached_snapshot(&hub), None);
     }
 
     #[tokio::test]
     async fn an_outage_precedes_the_snapshot_and_its_end_is_repeated() {
-        let board = Arc::new(ViewerHub::new(true));
-        board.publish_snapshot("default");
+        let hub = Arc::new(ViewerHub::new(true));
+        hub.publish_snapshot("default");
         let error = skep_proto::Error::permission("the context was revoked");
-        board.set_feed_error(Some(Outage::from(&error)));
-        board.set_outage(None);
-        let mut viewer = Box::pin(board.clone().viewer_stream());
+        hub.set_feed_error(Some(Outage::from(&error)));
+        hub.set_outage(None);
+        let mut viewer = Box::pin(hub.clone().viewer_stream());
         let first = next(&mut viewer).await;
         assert!(
             first.starts_with("event: status") && first.contains("revoked"),
             "{first}"
         );
         assert!(next(&mut viewer).await.starts_with("event: snapshot"));
-        board.set_feed_error(None);
+        hub.set_feed_error(None);
         for _ in 0..2 {
             assert_eq!(
                 next(&mut viewer).await,
@@ -364,21 +364,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn board_wakes_waiters_when_a_viewer_connects() {
-        let board = Arc::new(ViewerHub::new(false));
-        assert!(!board.has_viewers());
+    async fn hub_wakes_waiters_when_a_viewer_connects() {
+        let hub = Arc::new(ViewerHub::new(false));
+        assert!(!hub.has_viewers());
         let wait = || {
-            let board = board.clone();
-            tokio::spawn(async move { board.wait_for_viewer().await })
+            let hub = hub.clone();
+            tokio::spawn(async move { hub.wait_for_viewer().await })
         };
         let waiting = [wait(), wait()];
         tokio::task::yield_now().await;
-        let stream = board.clone().viewer_stream();
+        let stream = hub.clone().viewer_stream();
         for waiting in waiting {
             let noticed = tokio::time::timeout(Duration::from_secs(30), waiting).await;
             noticed.unwrap().unwrap();
         }
         drop(stream);
-        assert!(!board.has_viewers());
+        assert!(!hub.has_viewers());
     }
 }

@@ -10,8 +10,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, Node, NodeState, Reachability, Task, end_manager_request};
 use skep_proto::{Error, Result};
 
-use super::Manager;
 use super::round::{find_manager, is_running};
+use super::{Manager, with_timeout};
 
 /// Duration of the cut after each renewal.
 const LEASE: Duration = Duration::from_secs(10);
@@ -156,14 +156,14 @@ impl HostDrill {
     }
 
     async fn isolate_node(&self, duration: Duration) -> Result<()> {
-        let mut request = tonic::Request::new(EndManagerRequest {
+        let cut = EndManagerRequest {
             mode: end_manager_request::Mode::Cut.into(),
             cut_for_ns: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),
             // A leader of an older version ignores the node and would cut itself off, but for this.
             term: u64::MAX,
             isolate_node_number: self.node.number,
-        });
-        request.set_timeout(LEASE);
+        };
+        let request = with_timeout(cut, LEASE);
         let response = self.leader.control_client().end_manager(request).await;
         match response.map_err(Error::from) {
             Err(error) if error.message.contains("a drill ends only the leader") => Err(

@@ -42,7 +42,8 @@ pub(crate) use round::Round;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Way in which the leader fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum LeaderFailureMode {
     /// The leader's process aborts.
     Kill,

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json as value};
+use serde_json::{Value, json};
 
 use super::LeaderFailureMode;
 use super::load::{CallKind, CallSample, Client};
@@ -74,11 +74,9 @@ impl ClientReport {
             .collect();
         answers.sort();
         let longest_gap = answers
-            .windows(2)
-            .filter_map(|pair| match pair {
-                [a, b] if *b >= ended_at => Some(*b - *a),
-                _ => None,
-            })
+            .array_windows::<2>()
+            .filter(|[_, next]| *next >= ended_at)
+            .map(|[last, next]| *next - *last)
             .max()
             .unwrap_or_default();
         Self {
@@ -97,7 +95,7 @@ pub fn format_json(reports: &[Report]) -> Value {
     let rounds: Vec<Value> = reports
         .iter()
         .map(|r| {
-            value!({
+            json!({
                 "round": r.round,
                 "mode": r.mode.past_participle(),
                 "old_leader": r.old_leader,
@@ -110,7 +108,7 @@ pub fn format_json(reports: &[Report]) -> Value {
                 "tasks_watched": r.tasks_watched,
                 "tasks_changed": r.tasks_changed,
                 "manager_back_after_ms": ms(r.back_after),
-                "clients": r.clients.iter().map(|c| value!({
+                "clients": r.clients.iter().map(|c| json!({
                     "manager": c.at,
                     "call": call_label(c.call),
                     "served": c.served,
@@ -120,7 +118,7 @@ pub fn format_json(reports: &[Report]) -> Value {
             })
         })
         .collect();
-    value!({
+    json!({
         "rounds": rounds,
         "first_write_after_ms": min_median_max_json(reports, |r| r.first_write_after),
         "first_read_after_ms": min_median_max_json(reports, |r| r.first_read_after),
@@ -137,7 +135,7 @@ fn min_median_max_json(reports: &[Report], of: impl Fn(&Report) -> Option<Durati
         .map(|d| d.as_secs_f64() * 1000.0)
         .collect();
     ms.sort_by(f64::total_cmp);
-    value!({
+    json!({
         "min": ms.first(),
         "median": median(&ms),
         "max": ms.last(),
@@ -146,25 +144,15 @@ fn min_median_max_json(reports: &[Report], of: impl Fn(&Report) -> Option<Durati
 }
 
 fn median(sorted: &[f64]) -> Option<f64> {
-    let middle = sorted.len() / 2;
-    let upper = *sorted.get(middle)?;
-    if sorted.len() % 2 == 1 {
-        return Some(upper);
-    }
-    Some((upper + *sorted.get(middle.checked_sub(1)?)?) / 2.0)
+    let lower = sorted.get(sorted.len().checked_sub(1)? / 2)?;
+    Some(lower.midpoint(*sorted.get(sorted.len() / 2)?))
 }
 
 /// Formats one round as text: the measured times, then the timeline.
 pub fn format_round(report: &Report, columns: usize) -> String {
-    let mut out = String::new();
+    let (round, failure) = (report.round, report.mode.past_participle());
+    let mut out = format!("Round {round}: leader {} {failure}\n", report.old_leader);
     let time = |d: Option<Duration>| d.map_or_else(|| "never".to_owned(), format_duration);
-    let _ = writeln!(
-        out,
-        "Round {}: leader {} {}",
-        report.round,
-        report.old_leader,
-        report.mode.past_participle()
-    );
     let rows = [
         (
             "new leader",
@@ -207,14 +195,17 @@ pub fn format_round(report: &Report, columns: usize) -> String {
         .map(|c| c.longest_gap)
         .max()
         .unwrap_or_default();
-    let wide = report.clients.iter().map(|c| c.at.len()).max().unwrap_or(0);
-    let window =
-        TimeWindow::for_failure(report.ended_at, longest, columns.saturating_sub(wide + 30));
+    let name_width = report.clients.iter().map(|c| c.at.len()).max().unwrap_or(0);
+    let window = TimeWindow::for_failure(
+        report.ended_at,
+        longest,
+        columns.saturating_sub(name_width + 30),
+    );
     let _ = writeln!(out);
     for (number, client) in report.clients.iter().enumerate() {
         let _ = writeln!(
             out,
-            "  {:<wide$} {:<6} {} gap {}{}",
+            "  {:<name_width$} {:<6} {} gap {}{}",
             client.at,
             call_label(client.call),
             window.draw_row(&report.samples, number),
@@ -226,14 +217,8 @@ pub fn format_round(report: &Report, columns: usize) -> String {
             },
         );
     }
-    let indent = " ".repeat(wide + 10);
-    let mark = window.column_at(report.ended_at);
-    let _ = writeln!(
-        out,
-        "{indent}{}▲ {}",
-        " ".repeat(mark),
-        report.mode.past_participle()
-    );
+    let indent = " ".repeat(name_width + 10 + window.column_at(report.ended_at));
+    let _ = writeln!(out, "{indent}▲ {failure}");
     out
 }
 

@@ -4,29 +4,14 @@ use std::time::{Duration, Instant};
 
 use super::load::{CallKind, CallSample};
 
-/// State of a client in one column of its row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cell {
-    /// No call.
-    Idle,
-    /// A pending call without an answer.
-    Waiting,
-    /// At least one answer.
-    Served,
-    /// At least one call failed.
-    Failed,
-}
-
-impl Cell {
-    fn glyph(self) -> char {
-        match self {
-            Self::Idle => ' ',
-            Self::Waiting => '·',
-            Self::Served => '█',
-            Self::Failed => 'x',
-        }
-    }
-}
+/// Column without a call.
+const IDLE: char = ' ';
+/// Column with a pending call and no response.
+const WAITING: char = '·';
+/// Column with at least one response.
+const SERVED: char = '█';
+/// Column in which at least one call failed.
+const FAILED: char = 'x';
 
 /// Time range of a timeline.
 #[derive(Debug, Clone, Copy)]
@@ -62,27 +47,27 @@ impl TimeWindow {
 
     /// Draws the row of one client.
     pub fn draw_row(&self, samples: &[CallSample], client: usize) -> String {
-        let mut cells = vec![Cell::Idle; self.columns];
+        let mut cells = vec![IDLE; self.columns];
         let mine = samples
             .iter()
             .filter(|s| s.client == client && s.ended >= self.from && s.started <= self.to);
         for sample in mine {
             let (first, last) = (self.column_at(sample.started), self.column_at(sample.ended));
             for cell in cells.iter_mut().take(last).skip(first) {
-                if *cell == Cell::Idle {
-                    *cell = Cell::Waiting;
+                if *cell == IDLE {
+                    *cell = WAITING;
                 }
             }
             if sample.ended <= self.to
                 && let Some(cell) = cells.get_mut(last)
             {
                 *cell = match (&sample.result, *cell) {
-                    (Err(_), _) | (_, Cell::Failed) => Cell::Failed,
-                    (Ok(_), _) => Cell::Served,
+                    (Err(_), _) | (_, FAILED) => FAILED,
+                    (Ok(_), _) => SERVED,
                 };
             }
         }
-        cells.into_iter().map(Cell::glyph).collect()
+        cells.into_iter().collect()
     }
 }
 

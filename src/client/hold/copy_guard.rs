@@ -1,5 +1,5 @@
-//! Care for the tasks that use a volume while it is copied: commands that are run in one of them,
-//! and their standstill.
+//! Prepares the tasks that use a volume for a copy of it: runs commands in one of them, and stops
+//! them meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 const COMMAND_TIMEOUT: Duration = Duration::from_hours(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Measures for the tasks that use a volume, around a copy of it.
+/// Actions on the tasks that use a volume, around a copy of it.
 #[derive(Debug, Clone, Default)]
 pub struct CopyHooks {
     /// Shell command in a task before the copy, which is not made if it fails.
@@ -35,7 +35,7 @@ pub struct CopyHooks {
 /// A copy of a volume, with what is done to its tasks before and after.
 pub struct VolumeCopyGuard<'a> {
     client: &'a Client,
-    measures: CopyHooks,
+    hooks: CopyHooks,
     /// The volume, if it exists already.
     held: Option<NodeVolume>,
     /// Whether the command before the copy was begun, so that the one after it is needed.
@@ -45,10 +45,10 @@ pub struct VolumeCopyGuard<'a> {
 
 impl<'a> VolumeCopyGuard<'a> {
     /// Prepares a copy; `held` is the volume, if it exists.
-    pub fn new(client: &'a Client, measures: CopyHooks, held: Option<NodeVolume>) -> Self {
+    pub fn new(client: &'a Client, hooks: CopyHooks, held: Option<NodeVolume>) -> Self {
         Self {
             client,
-            measures,
+            hooks,
             held,
             has_begun: false,
             holds: SlotHolds::new(client),
@@ -63,22 +63,19 @@ impl<'a> VolumeCopyGuard<'a> {
     /// Whether containers use the volume, and will not be stopped.
     pub fn container_left_running(&self) -> Option<String> {
         let running = self.running_volume_users();
-        let first = running.first().filter(|_| !self.measures.stop)?;
+        let first = running.first().filter(|_| !self.hooks.stop)?;
         Some(first.container_name.clone())
     }
 
-    /// Runs the command before the copy, then stops the tasks. The command's output goes to `said`.
-    pub async fn before_copy(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
-        if let Some(command) = self.measures.before.clone() {
+    /// Runs the command before the copy, then stops the tasks. The command's output goes to `on_output`.
+    pub async fn before_copy(&mut self, on_output: impl FnMut(&[u8])) -> Result<()> {
+        if let Some(command) = self.hooks.before.clone() {
             let task = self.running_task_id()?;
             self.has_begun = true;
-            exec_in_task(self.client, said, &task, &command).await?;
+            exec_in_task(self.client, on_output, &task, &command).await?;
         }
         self.has_begun = true;
-        if !self.measures.stop {
-            return Ok(());
-        }
-        let Some(held) = self.held.clone() else {
+        let Some(held) = self.held.clone().filter(|_| self.hooks.stop) else {
             return Ok(());
         };
         // Tasks may have come and gone during the command, or a prompt for the passphrase.
@@ -166,7 +163,7 @@ impl<'a> VolumeCopyGuard<'a> {
     /// Returns the id of a running task that uses the volume.
     fn running_task_id(&self) -> Result<String> {
         let running = self.running_volume_users();
-        let of = self.measures.service_id.as_str();
+        let of = self.hooks.service_id.as_str();
         let is_its = |used: &VolumeUse| of.is_empty() || used.service_id == of;
         let mut tasks = running.into_iter().filter(is_its);
         let task = tasks.find(|used| !used.service_id.is_empty());
@@ -181,16 +178,16 @@ impl<'a> VolumeCopyGuard<'a> {
         self.holds.keep_alive().await
     }
 
-    /// Starts the tasks again and runs the command after the copy, with its output to `said`.
-    pub async fn after_copy(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+    /// Starts the tasks again and runs the command after the copy, with its output to `on_output`.
+    pub async fn after_copy(&mut self, on_output: impl FnMut(&[u8])) -> Result<()> {
         let was_held = !self.holds.is_empty();
         let released = self.holds.release().await;
-        if let Some(command) = self.measures.after.clone().filter(|_| self.has_begun) {
+        if let Some(command) = self.hooks.after.clone().filter(|_| self.has_begun) {
             if was_held {
                 self.wait_until_running().await?;
             }
             let task = self.running_task_id()?;
-            exec_in_task(self.client, said, &task, &command).await?;
+            exec_in_task(self.client, on_output, &task, &command).await?;
         }
         released.map_err(|error| error.hint("the tasks will restart automatically within a minute"))
     }
@@ -218,7 +215,7 @@ impl<'a> VolumeCopyGuard<'a> {
 /// Runs a command in a task.
 async fn exec_in_task(
     client: &Client,
-    mut said: impl FnMut(&[u8]),
+    mut on_output: impl FnMut(&[u8]),
     task: &str,
     command: &str,
 ) -> Result<()> {
@@ -226,21 +223,21 @@ async fn exec_in_task(
         command: ["sh", "-c", command].map(str::to_owned).to_vec(),
         ..ExecCommand::default()
     };
-    let mut line = client.open_container_stream(task, What::Exec(exec)).await?;
+    let mut stream = client.open_container_stream(task, What::Exec(exec)).await?;
     let deadline = tokio::time::Instant::now() + COMMAND_TIMEOUT;
     loop {
-        let next = tokio::time::timeout_at(deadline, line.from.next()).await;
+        let next = tokio::time::timeout_at(deadline, stream.from.next()).await;
         let late = |_| {
             let text = format!("the command timed out after {COMMAND_TIMEOUT:?}: {command}");
             Error::timeout(text)
         };
         match next.map_err(late)?? {
-            ContainerMessage::Data(data) => said(&data.data),
+            ContainerMessage::Data(data) => on_output(&data.data),
             ContainerMessage::End(0) => return Ok(()),
             ContainerMessage::End(code) => {
                 return Err(Error::precondition(format!(
                     "the command in task {} failed with exit status {code}: {command}",
-                    line.names.task_name
+                    stream.names.task_name
                 )));
             }
         }
