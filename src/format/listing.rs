@@ -80,30 +80,18 @@ impl Listing {
     }
 
     fn render_default_table(&self) -> String {
-        let headers: Vec<String> = self
-            .columns
-            .iter()
-            .filter(|c| c.by_default)
-            .map(|c| c.header.to_owned())
-            .collect();
-        let rows = self.rows.iter().map(|row| {
-            row.iter()
-                .zip(&self.columns)
-                .filter(|(_, column)| column.by_default)
-                .map(|(cell, _)| cell.clone())
-                .collect()
-        });
-        let table: Vec<Vec<String>> = std::iter::once(headers).chain(rows).collect();
-        table::align_columns(&table)
+        let headers: Vec<String> = self.columns.iter().map(|c| c.header.to_owned()).collect();
+        let visible = |row: &Vec<String>| -> Vec<String> {
+            let cells = row.iter().zip(&self.columns).filter(|(_, c)| c.by_default);
+            cells.map(|(cell, _)| cell.clone()).collect()
+        };
+        let rows = std::iter::once(&headers).chain(&self.rows);
+        table::align_columns(&rows.map(visible).collect::<Vec<_>>())
     }
 
     fn render_custom_table(&self, template: &str) -> Result<String> {
-        let headers: Vec<&str> = self.columns.iter().map(|c| c.header).collect();
-        let row = Row {
-            columns: &self.columns,
-            cells: &headers,
-        };
-        let head = Template::parse_for_headers(template)?.render(&row)?;
+        let headers: Vec<String> = self.columns.iter().map(|c| c.header.to_owned()).collect();
+        let head = Template::parse_for_headers(template)?.render(&self.row(&headers))?;
         let template = Template::parse(template)?;
         let mut table = vec![split_cells(&head)];
         for line in self.render_lines(|row| template.render(row))? {
@@ -114,27 +102,22 @@ impl Listing {
 
     /// Refuses an unknown field even if there are no rows.
     fn check_fields(&self, template: &str) -> Result<()> {
-        let empty = vec![""; self.columns.len()];
-        let row = Row {
-            columns: &self.columns,
-            cells: &empty,
-        };
-        match Template::parse_for_headers(template)?.render(&row) {
+        let empty = vec![String::new(); self.columns.len()];
+        match Template::parse_for_headers(template)?.render(&self.row(&empty)) {
             Err(error) if error.message.starts_with("unknown field") => Err(error),
             _ => Ok(()),
         }
     }
 
     /// Renders a line per row, newline included.
-    fn render_lines(
-        &self,
-        line: impl Fn(&Row<'_, String>) -> Result<String>,
-    ) -> Result<Vec<String>> {
-        let rows = self.rows.iter().map(|cells| Row {
-            columns: &self.columns,
-            cells,
-        });
+    fn render_lines(&self, line: impl Fn(&Row<'_>) -> Result<String>) -> Result<Vec<String>> {
+        let rows = self.rows.iter().map(|cells| self.row(cells));
         rows.map(|row| Ok(format!("{}\n", line(&row)?))).collect()
+    }
+
+    fn row<'a>(&'a self, cells: &'a [String]) -> Row<'a> {
+        let columns = &self.columns;
+        Row { columns, cells }
     }
 }
 
@@ -188,12 +171,12 @@ impl<'a, T> Table<'a, T> {
 }
 
 /// A row as an object with its columns as fields.
-struct Row<'a, T> {
+struct Row<'a> {
     columns: &'a [Column],
-    cells: &'a [T],
+    cells: &'a [String],
 }
 
-impl<T: Serialize> Row<'_, T> {
+impl Row<'_> {
     fn to_json(&self) -> Result<String> {
         let value = serde_json::to_value(self);
         value
@@ -202,7 +185,7 @@ impl<T: Serialize> Row<'_, T> {
     }
 }
 
-impl<T: Serialize> Serialize for Row<'_, T> {
+impl Serialize for Row<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         let mut row = serializer.serialize_struct("Row", self.columns.len())?;
         for (column, cell) in self.columns.iter().zip(self.cells) {

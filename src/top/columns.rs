@@ -1,6 +1,5 @@
 //! Columns of the lists in `skep top`: their cells, their order, and which of them fit.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use ratatui::layout::Alignment;
@@ -13,7 +12,7 @@ use skep_proto::v1::{Availability, NodeState, TaskState};
 
 use super::gauges::{STEPS, nano_to_cpus};
 use super::render::{BAD, BOLD, CURVE, DIM, GOOD, PLAIN, WARNING, clip_line};
-use super::swarm::{Host, Service, SwarmSnapshot, Task};
+use super::swarm::{Host, Service, SwarmSnapshot, Task, TaskCounts};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -221,37 +220,28 @@ fn format_cell(
         Some(text) => (PLAIN, text),
         None => (DIM, UNKNOWN.to_owned()),
     };
-    match field {
-        Field::Name => (PLAIN, row.name(swarm)),
-        Field::State => state_cell(swarm, row),
-        Field::Role => match row {
-            Row::Host(host) => (PLAIN, host.role.to_owned()),
-            Row::Service(_) | Row::Task(_) => Default::default(),
-        },
-        Field::Node => match row {
-            Row::Task(task) => (PLAIN, swarm.host_name(&task.node).to_owned()),
-            Row::Host(_) | Row::Service(_) => Default::default(),
-        },
-        Field::Tasks => task_count_cell(swarm, row),
-        Field::Cpu => or_unknown(cpu_usage(swarm, row).map(percent)),
-        Field::Curve => {
-            let skipped = STEPS.saturating_sub(width);
-            (
-                CURVE,
-                cpu_sparkline(swarm, row).chars().skip(skipped).collect(),
-            )
+    match (field, row) {
+        (Field::Name, _) => (PLAIN, row.name(swarm)),
+        (Field::State, _) => state_cell(swarm, row),
+        (Field::Role, Row::Host(host)) => (PLAIN, host.role.to_owned()),
+        (Field::Node, Row::Task(task)) => (PLAIN, swarm.host_name(&task.node).to_owned()),
+        (Field::Tasks, _) => task_count_cell(swarm, row),
+        (Field::Cpu, _) => or_unknown(cpu_usage(swarm, row).map(percent)),
+        (Field::Curve, _) => {
+            let (curve, skipped) = (cpu_sparkline(swarm, row), STEPS.saturating_sub(width));
+            (CURVE, curve.chars().skip(skipped).collect())
         }
-        Field::Memory => match row {
-            Row::Host(_) => or_unknown(memory_usage_ratio(swarm, row).map(percent)),
-            _ => or_unknown(load.map(|l| human::bytes(l.memory_bytes))),
-        },
-        Field::Connections => or_unknown(load.map(|l| format!("{:.0}", l.connections))),
-        Field::Traffic => or_unknown(load.map(|l| format_bytes(l.received_bytes + l.sent_bytes))),
-        Field::Age => match row {
-            Row::Task(task) if task.since_ns > 0 => (PLAIN, format_age(now_ns - task.since_ns)),
-            _ => Default::default(),
-        },
-        Field::Note => problem_cell(swarm, row),
+        (Field::Memory, Row::Host(_)) => or_unknown(memory_usage_ratio(swarm, row).map(percent)),
+        (Field::Memory, _) => or_unknown(load.map(|l| human::bytes(l.memory_bytes))),
+        (Field::Connections, _) => or_unknown(load.map(|l| format!("{:.0}", l.connections))),
+        (Field::Traffic, _) => {
+            or_unknown(load.map(|l| format_bytes(l.received_bytes + l.sent_bytes)))
+        }
+        (Field::Age, Row::Task(task)) if task.since_ns > 0 => {
+            (PLAIN, format_age(now_ns - task.since_ns))
+        }
+        (Field::Note, _) => problem_cell(swarm, row),
+        (Field::Role | Field::Node | Field::Age, _) => Default::default(),
     }
 }
 
@@ -296,11 +286,10 @@ fn state_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
                 NodeState::Down => BAD,
                 NodeState::Unknown | NodeState::Suspect => WARNING,
             };
-            match host.availability {
-                Availability::Active => (style, host.state.word().to_owned()),
-                other if host.state == NodeState::Ready => (WARNING, other.word().to_owned()),
-                _ => (style, host.state.word().to_owned()),
+            if host.state == NodeState::Ready && host.availability != Availability::Active {
+                return (WARNING, host.availability.word().to_owned());
             }
+            (style, host.state.word().to_owned())
         }
         Row::Task(task) => task_state_cell(swarm, task),
         Row::Service(_) => Default::default(),
@@ -330,16 +319,13 @@ fn task_count_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) => (PLAIN, swarm.running_task_count(&host.id).to_string()),
         Row::Service(service) => {
-            let task_counts = swarm.task_counts(service);
-            let style = match task_counts.running.cmp(&task_counts.desired) {
-                Ordering::Less if task_counts.running == 0 => BAD,
-                Ordering::Less => WARNING,
-                _ => PLAIN,
+            let TaskCounts { running, desired } = swarm.task_counts(service);
+            let style = match running {
+                _ if running >= desired => PLAIN,
+                0 => BAD,
+                _ => WARNING,
             };
-            (
-                style,
-                format!("{}/{}", task_counts.running, task_counts.desired),
-            )
+            (style, format!("{running}/{desired}"))
         }
         Row::Task(_) => Default::default(),
     }
@@ -352,14 +338,8 @@ fn problem_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
             (BAD, "unreachable from other managers".to_owned())
         }
         Row::Host(host) => (WARNING, host.message.clone()),
-        Row::Service(service) if !service.update.is_empty() => {
-            let style = if service.is_update_stuck {
-                BAD
-            } else {
-                WARNING
-            };
-            (style, service.update.clone())
-        }
+        Row::Service(service) if service.is_update_stuck => (BAD, service.update.clone()),
+        Row::Service(service) if !service.update.is_empty() => (WARNING, service.update.clone()),
         Row::Service(service) if service.is_stopped => (DIM, "stopped".to_owned()),
         Row::Service(service) => {
             let tasks = swarm.tasks.get(&service.id);
@@ -372,16 +352,11 @@ fn problem_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
 }
 
 fn task_problem_cell(task: &Task) -> (Style, String) {
-    match &task.verdict {
-        Some(verdict) => (WARNING, verdict.summary.clone()),
-        None if task.failures > 0 => {
-            let times = match task.failures {
-                1 => "failed once".to_owned(),
-                times => format!("failed {times} times"),
-            };
-            (BAD, format!("{times}: {}", task.error))
-        }
-        None => (BAD, task.error.clone()),
+    match (&task.verdict, task.failures) {
+        (Some(verdict), _) => (WARNING, verdict.summary.clone()),
+        (None, 0) => (BAD, task.error.clone()),
+        (None, 1) => (BAD, format!("failed once: {}", task.error)),
+        (None, times) => (BAD, format!("failed {times} times: {}", task.error)),
     }
 }
 

@@ -73,14 +73,12 @@ impl DetailView {
     }
 
     pub fn append_log(&mut self, lines: Vec<LogLine>) {
-        for line in lines {
-            self.log.push_back(line);
-            // A log that is scrolled back stays in place when lines are added.
-            self.scrollback += usize::from(self.scrollback > 0);
+        // A log that is scrolled back stays in place when lines are added.
+        if self.scrollback > 0 {
+            self.scrollback += lines.len();
         }
-        while self.log.len() > LOG_MAX {
-            self.log.pop_front();
-        }
+        self.log.extend(lines);
+        self.log.drain(..self.log.len().saturating_sub(LOG_MAX));
         self.scrollback = self.scrollback.min(self.log.len().saturating_sub(1));
     }
 

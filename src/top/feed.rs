@@ -37,19 +37,19 @@ async fn stream_changes(
     updates: &Sender<ScreenUpdate>,
     seen_ns: &mut i64,
 ) -> Result<()> {
-    let mut follower = ChangeWatcher::start(client, seen_ns).await?;
+    let mut watcher = ChangeWatcher::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     let name = cluster.spec.map(|s| s.name).unwrap_or_default();
     let _ = updates.send(ScreenUpdate::Name(name)).await;
-    let changes = follower.fetch_changes(client).await?;
+    let changes = watcher.fetch_changes(client).await?;
     let _ = updates.send(ScreenUpdate::Changes(changes)).await;
     let mut poll = interval(POLL_INTERVAL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !updates.is_closed() {
         let changes = tokio::select! {
-            changed = follower.wait_for_changes() => {
+            changed = watcher.wait_for_changes() => {
                 changed?;
-                follower.fetch_changes(client).await?
+                watcher.fetch_changes(client).await?
             }
             _ = poll.tick() => fetch_managers(client).await?,
         };

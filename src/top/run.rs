@@ -9,8 +9,8 @@ use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::render::TerminalCapabilities;
 use super::screen::{Action, Screen, ScreenUpdate};
@@ -46,14 +46,9 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     };
     let (updates, mut receiver) = mpsc::channel(UPDATES_MAX);
     let (load, requests) = watch::channel(None);
-    let tasks = [
-        tokio::spawn(feed::watch_swarm(client.clone(), updates.clone())),
-        tokio::spawn(feed::poll_resource_usage(
-            client.clone(),
-            requests,
-            updates.clone(),
-        )),
-    ];
+    let swarm = feed::watch_swarm(client.clone(), updates.clone());
+    let usage = feed::poll_resource_usage(client.clone(), requests, updates.clone());
+    let _feeds = [tokio::spawn(swarm), tokio::spawn(usage)].map(AbortOnDropHandle::new);
     let mut session = Session {
         screen: Screen::new(options.service),
         client,
@@ -104,7 +99,6 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
             () = signals.recv() => break,
         }
     }
-    tasks.iter().for_each(JoinHandle::abort);
     Ok(())
 }
 
@@ -115,7 +109,7 @@ struct Session {
     updates: mpsc::Sender<ScreenUpdate>,
     load: watch::Sender<Option<skep_proto::v1::LoadRequest>>,
     /// Id of the service or task whose log is followed, and the Tokio task that does.
-    log: Option<(String, JoinHandle<()>)>,
+    log: Option<(String, AbortOnDropHandle<()>)>,
 }
 
 impl Session {
@@ -131,13 +125,11 @@ impl Session {
         if self.log.as_ref().map(|(target, _)| target) == wanted.as_ref() {
             return;
         }
-        if let Some((_, task)) = self.log.take() {
-            task.abort();
-        }
+        self.log = None;
         if let Some(target) = wanted {
             let (client, updates, id) = (self.client.clone(), self.updates.clone(), target.clone());
             let task = tokio::spawn(async move { logs::stream_logs(&client, id, updates).await });
-            self.log = Some((target, task));
+            self.log = Some((target, AbortOnDropHandle::new(task)));
         }
     }
 

@@ -226,7 +226,6 @@ fn apply_partial_update<T: Identified, U>(
 
 fn convert_host(node: &v1::Node) -> Host {
     let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let status = node.status.as_ref().map_or("", |s| s.message.as_str());
     let manager = node.manager.as_ref();
     Host {
@@ -245,10 +244,7 @@ fn convert_host(node: &v1::Node) -> Host {
         state: node.state(),
         availability: node.availability(),
         is_unreachable: manager.is_some_and(|m| m.reachability() == v1::Reachability::Unreachable),
-        message: match engine.map_or("", |e| e.error.as_str()) {
-            "" => status.to_owned(),
-            error => error.to_owned(),
-        },
+        message: node.engine_error().unwrap_or(status).to_owned(),
     }
 }
 

@@ -6,7 +6,6 @@
 pub mod full;
 pub mod plain;
 pub mod progress;
-mod screen;
 pub mod secret;
 pub(crate) mod signals;
 pub mod table;
@@ -26,7 +25,11 @@ use plain::escape_control_chars;
 pub use progress::Progress;
 
 pub use crate::compat::ui::*;
-use screen::Style;
+
+/// ANSI codes of the labels: bold red, yellow and cyan.
+const ERROR_STYLE: &str = "1;31";
+const WARNING_STYLE: &str = "1;33";
+const HINT_STYLE: &str = "1;36";
 
 /// Condition for colouring the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -68,8 +71,9 @@ impl Ui {
         let (out_tty, err_tty) = (out.is_terminal(), err.is_terminal());
         let plain = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty())
             || std::env::var_os("TERM").is_some_and(|v| v == "dumb");
+        let columns = terminal::size().map(|(_, columns)| columns as usize);
         Self {
-            columns: screen::terminal_width(),
+            columns: columns.filter(|columns| *columns > 0),
             out: Box::new(io::BufWriter::new(out)),
             err: Box::new(err),
             out_tty,
@@ -187,8 +191,7 @@ impl Ui {
 
     /// Prints a warning: the operation succeeded, but not entirely as intended.
     pub fn warning(&mut self, text: &str) {
-        let label = self.apply_style(Style::Warning, "Warning:");
-        self.write_stderr(&format!("{label} {}\n", escape_control_chars(text)));
+        self.write_labelled(WARNING_STYLE, "Warning:", text);
     }
 
     /// Prints each of the warnings.
@@ -210,13 +213,11 @@ impl Ui {
 
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
-        let label = self.apply_style(Style::Hint, "Hint:");
-        self.write_stderr(&format!("{label} {}\n", escape_control_chars(text)));
+        self.write_labelled(HINT_STYLE, "Hint:", text);
     }
 
     /// Prints an error with its object, its field and its hint.
     pub fn error(&mut self, error: &Error) {
-        let label = self.apply_style(Style::Error, "Error:");
         let translated = self.terms.translate_error(error);
         // A short name of a service may be part of any word in the message.
         let mention = if translated.is_some() && error.object.starts_with("service ") {
@@ -229,7 +230,7 @@ impl Ui {
         if !text.contains(mention) {
             text = format!("{}: {text}", error.object);
         }
-        self.write_stderr(&format!("{label} {}\n", escape_control_chars(&text)));
+        self.write_labelled(ERROR_STYLE, "Error:", &text);
         if !error.hint.is_empty() {
             self.hint(&error.hint);
         }
@@ -240,19 +241,20 @@ impl Ui {
         Progress::new(self, quiet)
     }
 
+    fn write_labelled(&mut self, style: &str, label: &str, text: &str) {
+        let text = escape_control_chars(text);
+        if self.color {
+            self.write_stderr(&format!("\x1b[{style}m{label}\x1b[0m {text}\n"));
+        } else {
+            self.write_stderr(&format!("{label} {text}\n"));
+        }
+    }
+
     /// Writes to stderr, and ignores errors because there is nowhere left to report them.
     fn write_stderr(&mut self, text: &str) {
         let _ = self.out.flush();
         let _ = self.err.write_all(text.as_bytes());
         let _ = self.err.flush();
-    }
-
-    fn apply_style(&self, style: Style, text: &str) -> String {
-        if self.color {
-            style.paint(text)
-        } else {
-            text.to_owned()
-        }
     }
 }
 

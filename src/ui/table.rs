@@ -23,29 +23,21 @@ pub fn align_columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -
         .map(|row| row.iter().map(|cell| escape_single_line(cell)).collect())
         .collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..count)
-        .map(|column| {
-            rows.iter()
-                // The last cell of a row does not widen its column, because nothing follows it.
-                .filter(|row| row.len() > column + 1)
-                .filter_map(|row| row.get(column))
-                .map(|cell| display_width(cell) + gap)
-                .max()
-                .unwrap_or(0)
-                .max(column_min)
-        })
-        .collect();
+    let mut widths = vec![column_min; count];
+    // The last cell of a row does not widen its column, because nothing follows it.
+    for (_, padded) in rows.iter().filter_map(|row| row.split_last()) {
+        for (cell, width) in padded.iter().zip(&mut widths) {
+            *width = (*width).max(display_width(cell) + gap);
+        }
+    }
     let mut text = String::new();
     for row in &rows {
-        for (column, cell) in row.iter().enumerate() {
-            text.push_str(cell);
-            if column + 1 < row.len() {
-                let room = widths.get(column).copied().unwrap_or(0);
-                text.extend(std::iter::repeat_n(
-                    ' ',
-                    room.saturating_sub(display_width(cell)),
-                ));
+        if let Some((last, padded)) = row.split_last() {
+            for (cell, width) in padded.iter().zip(&widths) {
+                text.push_str(cell);
+                text.push_str(&" ".repeat(width - display_width(cell)));
             }
+            text.push_str(last);
         }
         text.push('\n');
     }
@@ -83,16 +75,10 @@ pub fn natural_cmp(a: &str, b: &str) -> std::cmp::Ordering {
 }
 
 fn split_digit_runs(text: &str) -> Vec<&str> {
-    text.as_bytes()
-        .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit())
-        .scan(0, |start, chunk| {
-            let end = *start + chunk.len();
-            // Chunks are split next to ASCII digits, so never within a UTF-8 character.
-            let piece = text.get(*start..end).unwrap_or("");
-            *start = end;
-            Some(piece)
-        })
-        .collect()
+    let bytes = text.as_bytes();
+    let runs = bytes.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    // Runs are split next to ASCII digits, so never within a UTF-8 character.
+    runs.filter_map(|run| str::from_utf8(run).ok()).collect()
 }
 
 #[cfg(test)]
