@@ -20,7 +20,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_mins(5);
 /// Maximum time in which a client takes nothing of its answer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Parts of pods whose output people read at their own pace.
-const FOR_PEOPLE: &[&str] = &["log", "exec", "attach", "portforward"];
+const INTERACTIVE_SUBRESOURCES: &[&str] = &["log", "exec", "attach", "portforward"];
 
 /// Answers all requests of a connection.
 pub async fn serve(
@@ -35,11 +35,11 @@ async fn serve_with_stall_timeout(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Arc<Router>,
 ) -> io::Result<()> {
-    let patience = WriteTimeoutExemption::default();
-    let stream = WriteTimeoutStream::new(stream, patience.clone(), stall);
+    let exemption = WriteTimeoutExemption::default();
+    let stream = WriteTimeoutStream::new(stream, exemption.clone(), stall);
     let respond = |request: Request<Incoming>| {
         let last = request.uri().path().rsplit('/').next();
-        patience.set(last.is_some_and(|part| FOR_PEOPLE.contains(&part)));
+        exemption.set(last.is_some_and(|part| INTERACTIVE_SUBRESOURCES.contains(&part)));
         router.handle(request)
     };
     server::serve(&server::http1_builder(HEAD_TIMEOUT), stream, respond).await

@@ -85,13 +85,13 @@ impl<'a> RelatedObjectMatcher<'a> {
 /// the same in Kubernetes by default.
 fn normalize_object(object: &Value) -> Value {
     let mut object = object.clone();
-    let reads_notes = object.to_string().contains("metadata.annotations");
+    let reads_annotations = object.to_string().contains("metadata.annotations");
     for pointer in [
         "/metadata",
         "/spec/template/metadata",
         "/spec/jobTemplate/spec/template/metadata",
     ] {
-        if !reads_notes && let Some(Value::Object(metadata)) = object.pointer_mut(pointer) {
+        if !reads_annotations && let Some(Value::Object(metadata)) = object.pointer_mut(pointer) {
             metadata.remove("annotations");
         }
     }
@@ -121,16 +121,16 @@ fn normalize_object(object: &Value) -> Value {
     object
 }
 
-/// Converts a workload of the namespace `space`. `around` are the other objects there.
+/// Converts a workload of the namespace `space`. `related` are the other objects there.
 pub(super) fn convert_workload(
     space: &str,
     workload: &Value,
-    around: &[Value],
+    related: &[Value],
 ) -> Result<ConvertedWorkload> {
     let own = RelatedObjectMatcher::new(workload);
-    let around = around.iter().filter(|object| own.is_affected_by(object));
+    let related = related.iter().filter(|object| own.is_affected_by(object));
     let objects = std::iter::once(workload)
-        .chain(around)
+        .chain(related)
         .map(normalize_object);
     let (mut stack, remarks) = import::convert_to_specs(objects.collect())?;
     let Some((key, service)) = stack.services.pop_first() else {

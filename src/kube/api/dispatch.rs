@@ -33,20 +33,20 @@ impl Router {
             .then(|| hyper::upgrade::on(&mut request));
         let call = ApiRequest::read(request).await?;
         let page = Route::parse(&call.path).ok_or_else(StatusError::path_not_found)?;
-        if let Route::Object(about, subresource) = page {
+        if let Route::Object(target, subresource) = page {
             return match (&call.method, subresource.as_str()) {
-                (&Method::POST, "") if about.kind.kind == review::KIND => {
+                (&Method::POST, "") if target.kind.kind == review::KIND => {
                     review::handle_access_review(self.client(), &call).await
                 }
                 (_, verb @ ("exec" | "attach")) => {
-                    exec::handle_exec_or_attach(self, &call, &about, verb, upgrade).await
+                    exec::handle_exec_or_attach(self, &call, &target, verb, upgrade).await
                 }
                 (_, "portforward") => {
-                    forward::handle_port_forward(self, &call, &about, upgrade).await
+                    forward::handle_port_forward(self, &call, &target, upgrade).await
                 }
-                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &about).await,
-                (&Method::GET, "") => self.handle_read_request(&call, &about).await,
-                _ => self.handle_write_request(call, about, subresource).await,
+                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &target).await,
+                (&Method::GET, "") => self.handle_read_request(&call, &target).await,
+                _ => self.handle_write_request(call, target, subresource).await,
             };
         }
         if call.method != Method::GET {
@@ -62,11 +62,11 @@ impl Router {
     async fn handle_write_request(
         self: &Arc<Self>,
         call: ApiRequest,
-        about: RequestTarget,
+        target: RequestTarget,
         subresource: String,
     ) -> ApiResult {
         let router = self.clone();
-        let work = async move { write::handle_write(&router, &call, about, &subresource).await };
+        let work = async move { write::handle_write(&router, &call, target, &subresource).await };
         tokio::spawn(work).await.unwrap_or_else(|error| {
             let message = format!("the write was interrupted: {error}");
             Err(StatusError::new(500, "InternalError", message))
@@ -76,23 +76,23 @@ impl Router {
     async fn handle_read_request(
         self: &Arc<Self>,
         call: &ApiRequest,
-        about: &RequestTarget,
+        target: &RequestTarget,
     ) -> ApiResult {
-        if !about.kind.verbs.contains(&"get") {
+        if !target.kind.verbs.contains(&"get") {
             return Err(StatusError::method_not_allowed(
                 "this resource only supports the create verb",
             ));
         }
-        if about.name.is_empty() && call.bool_param("watch") {
-            return watch::start_watch(self, call, about).await;
+        if target.name.is_empty() && call.bool_param("watch") {
+            return watch::start_watch(self, call, target).await;
         }
-        let (kind, space) = (about.kind.kind, about.space.as_str());
-        if about.name.is_empty() {
-            return list::handle_list(self, call, about).await;
+        let (kind, space) = (target.kind.kind, target.space.as_str());
+        if target.name.is_empty() {
+            return list::handle_list(self, call, target).await;
         }
-        let state = self.read_state(about).await?;
-        let found = view::find_object(kind, &state, space, &about.name);
-        let mut object = found.ok_or_else(|| about.not_found_error())?;
+        let state = self.read_state(target).await?;
+        let found = view::find_object(kind, &state, space, &target.name);
+        let mut object = found.ok_or_else(|| target.not_found_error())?;
         ports::add_image_ports(self, call, &mut object).await;
         if call.wants_table() {
             object = list::to_table(call, kind, &[object], true);

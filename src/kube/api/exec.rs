@@ -35,7 +35,7 @@ const PROTOCOLS: &[Protocol] = &[
     (StreamTransport::Spdy, "v4.channel.k8s.io"),
 ];
 /// Maximum data that is passed on at once, bytes.
-const PIECE_BYTES: usize = 128 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 /// Read buffer of a connection, bytes.
 const BUFFER_BYTES: usize = 16 << 10;
 
@@ -43,20 +43,20 @@ const BUFFER_BYTES: usize = 16 << 10;
 pub(super) async fn handle_exec_or_attach(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     subresource: &str,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
-    let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
+    let (Some(upgrade), Some((transport, answer))) = (upgrade, switched) else {
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(about).await?;
-    let (workload, task) = view::find_pod(&state, about)?;
+    let state = router.read_state(target).await?;
+    let (workload, task) = view::find_pod(&state, target)?;
     let container = call.query_param("container");
     let id = view::container_reference(&workload, task, container).ok_or_else(|| {
-        let pod = &about.name;
+        let pod = &target.name;
         StatusError::bad_request(format!("container {container} is not valid for pod {pod}"))
     })?;
     let what = match subresource {
@@ -81,7 +81,7 @@ pub(super) async fn handle_exec_or_attach(
                 .await
                 .map_err(|e| Error::unavailable(e.to_string()))?;
             let stream = TokioIo::new(stream);
-            if carrier == StreamTransport::Spdy {
+            if transport == StreamTransport::Spdy {
                 let session = Session::new(stream, false);
                 return legacy::serve_session(session, count, client, id, what).await;
             }
@@ -128,9 +128,9 @@ fn exit_status(code: Result<i32>) -> Value {
 }
 
 /// Sends the command's output to the client. Returns its exit code.
-async fn relay_output(mut listener: ContainerReceiver, to: &FrameWriter) -> Result<i32> {
+async fn relay_output(mut receiver: ContainerReceiver, to: &FrameWriter) -> Result<i32> {
     loop {
-        match listener.next().await? {
+        match receiver.next().await? {
             ContainerMessage::Data(data) => {
                 let channel = if data.stderr { STDERR } else { STDOUT };
                 let frame = socket::channel_frame(channel, &data.data);
@@ -143,7 +143,7 @@ async fn relay_output(mut listener: ContainerReceiver, to: &FrameWriter) -> Resu
 
 /// Handles the client's messages until it closes the connection.
 async fn relay_input(
-    speaker: &ContainerSender,
+    sender: &ContainerSender,
     mut from: impl AsyncRead + Unpin,
     to: &FrameWriter,
 ) -> Result<()> {
@@ -154,7 +154,7 @@ async fn relay_input(
         match message.map_err(|malformed| Error::invalid("message", malformed.to_string()))? {
             Some(Message::Close) => return Ok(()),
             Some(Message::Ping(data)) => to.write(&socket::pong_frame(&data)).await?,
-            Some(Message::Data(data)) => handle_message(speaker, &data).await?,
+            Some(Message::Data(data)) => handle_message(sender, &data).await?,
             None => match from.read(&mut buffer).await.map_err(disconnect_error)? {
                 0 => return Ok(()),
                 length => reader.feed(buffer.get(..length).unwrap_or_default()),
@@ -163,17 +163,17 @@ async fn relay_input(
     }
 }
 
-async fn handle_message(speaker: &ContainerSender, message: &[u8]) -> Result<()> {
+async fn handle_message(sender: &ContainerSender, message: &[u8]) -> Result<()> {
     match message.split_first() {
         Some((&STDIN, data)) => {
-            for piece in data.chunks(PIECE_BYTES) {
-                speaker.send_data(piece.to_vec()).await?;
+            for piece in data.chunks(CHUNK_BYTES) {
+                sender.send_data(piece.to_vec()).await?;
             }
             Ok(())
         }
-        Some((&CLOSE, [STDIN])) => speaker.close_input().await,
+        Some((&CLOSE, [STDIN])) => sender.close_input().await,
         Some((&SIZE, data)) => match parse_terminal_size(data) {
-            Some(size) => speaker.resize_terminal(size).await,
+            Some(size) => sender.resize_terminal(size).await,
             None => Ok(()),
         },
         _ => Ok(()),

@@ -33,16 +33,16 @@ const PROTOCOLS: &[Protocol] = &[
 pub(super) async fn handle_port_forward(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
-    let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
+    let (Some(upgrade), Some((transport, answer))) = (upgrade, switched) else {
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(about).await?;
-    let (_, task) = view::find_pod(&state, about)?;
+    let state = router.read_state(target).await?;
+    let (_, task) = view::find_pod(&state, target)?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
     let allowed = client.check_container_access(&task, What::Port(ReachPort::default()));
@@ -51,7 +51,7 @@ pub(super) async fn handle_port_forward(
         let served = match upgrade.await {
             Ok(stream) => {
                 let session =
-                    Session::new(TokioIo::new(stream), carrier == StreamTransport::Tunnel);
+                    Session::new(TokioIo::new(stream), transport == StreamTransport::Tunnel);
                 serve_forward_session(session, client, task).await
             }
             Err(error) => Err(Error::unavailable(error.to_string())),

@@ -18,7 +18,7 @@ use crate::patch;
 
 /// Revisions that are kept beside the present one unless the workload says otherwise, as in
 /// Kubernetes.
-const EARLIER: u64 = 10;
+const HISTORY_LIMIT_DEFAULT: u64 = 10;
 /// Maximum size of all patches of a workload, bytes. The oldest revisions are dropped first.
 const PATCHES_BYTES_MAX: usize = 64 << 10;
 /// Annotation that is of the object as a whole, and too long to be kept with each revision.
@@ -54,17 +54,17 @@ pub(super) struct Revision {
     /// `template`, and the `annotations` of the workload at that time.
     state: Value,
     /// The template without empty fields, which clients add when they write one back.
-    essence: Value,
+    normalized_template: Value,
 }
 
 impl Revision {
     fn new(number: u64, version: u64, state: Value) -> Self {
-        let essence = strip_empty_fields(state.get("template").unwrap_or(&Value::Null));
+        let normalized_template = strip_empty_fields(state.get("template").unwrap_or(&Value::Null));
         Self {
             number,
             version,
             state,
-            essence,
+            normalized_template,
         }
     }
 
@@ -117,10 +117,13 @@ impl History {
             // The revision that failed had the next number. This one is new even if its template is the
             // present one: whoever writes that again does not hear of the failure any more.
             number += 2;
-        } else if all.last().is_some_and(|last| last.essence != new.essence) {
+        } else if all
+            .last()
+            .is_some_and(|last| last.normalized_template != new.normalized_template)
+        {
             number += 1;
         }
-        all.retain(|revision| revision.essence != new.essence);
+        all.retain(|revision| revision.normalized_template != new.normalized_template);
         let mut left = PATCHES_BYTES_MAX;
         let mut earlier = Vec::new();
         let mut after = new.state;
@@ -152,7 +155,9 @@ impl History {
 /// Returns how many earlier revisions of a workload are kept.
 fn history_limit(object: &Value) -> usize {
     let limit = object.pointer("/spec/revisionHistoryLimit");
-    let limit = limit.and_then(Value::as_u64).unwrap_or(EARLIER);
+    let limit = limit
+        .and_then(Value::as_u64)
+        .unwrap_or(HISTORY_LIMIT_DEFAULT);
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
@@ -217,10 +222,12 @@ pub(super) fn service_revisions(service: &Service) -> Vec<Revision> {
     let mut known: BTreeMap<u64, Revision> = BTreeMap::new();
     let mut add = |revision: Revision| {
         // The same template may have an older number in the other spec.
-        let is_newer =
-            |other: &Revision| other.essence == revision.essence && other.number >= revision.number;
+        let is_newer = |other: &Revision| {
+            other.normalized_template == revision.normalized_template
+                && other.number >= revision.number
+        };
         if !is_newer(&present) && !known.values().any(is_newer) {
-            known.retain(|_, other| other.essence != revision.essence);
+            known.retain(|_, other| other.normalized_template != revision.normalized_template);
             known.entry(revision.number).or_insert(revision);
         }
     };

@@ -15,11 +15,11 @@ use crate::failure::StatusError;
 
 /// Maximum lists that are made at once for requests, and how long others wait for their turn.
 const LISTS_MAX: usize = 8;
-const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum watches.
 const WATCHES_MAX: usize = 256;
-/// Maximum time for which the place of a read stays taken after it.
-const REST_MAX: Duration = Duration::from_secs(1);
+/// Maximum time for which a permit stays taken after its read.
+const COOLDOWN_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum size of all lists that clients have not taken yet, bytes.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
@@ -31,9 +31,9 @@ const LAST_BYTES_MAX: usize = 64 << 20;
 /// Limits of a host.
 #[derive(Debug)]
 pub(super) struct Limits {
-    /// Places of requests that make a list.
+    /// Permits for list requests.
     lists: Semaphore,
-    /// Places of watches that read theirs.
+    /// Permits for watches that reread their lists.
     reads: Arc<Semaphore>,
     pub watches: CapacityPool,
     pub unsent: CapacityPool,
@@ -67,7 +67,7 @@ impl Limits {
         &self,
         made: impl Future<Output = T>,
     ) -> Result<T, StatusError> {
-        self.run_list_with_timeout(TURN_TIMEOUT, made).await
+        self.run_list_with_timeout(QUEUE_TIMEOUT, made).await
     }
 
     async fn run_list_with_timeout<T>(
@@ -75,18 +75,18 @@ impl Limits {
         wait: Duration,
         made: impl Future<Output = T>,
     ) -> Result<T, StatusError> {
-        let turn = timeout(wait, self.lists.acquire()).await;
-        let _turn =
-            turn.map_err(|_| too_many_requests("this host is handling too many list requests"))?;
+        let permit = timeout(wait, self.lists.acquire()).await;
+        let _permit = permit
+            .map_err(|_| too_many_requests("this host is handling too many list requests"))?;
         Ok(made.await)
     }
 
     /// Waits for the turn of a watch to read its list.
     pub async fn acquire_read_permit(&self) -> ReadPermit {
         // Nobody closes the semaphore.
-        let place = self.reads.clone().acquire_owned().await.ok();
+        let permit = self.reads.clone().acquire_owned().await.ok();
         ReadPermit {
-            place,
+            permit,
             began: Instant::now(),
         }
     }
@@ -102,27 +102,26 @@ pub(super) fn too_many_requests(why: &str) -> StatusError {
     }
 }
 
-/// Place among the watches that read their lists.
+/// Permit for a watch to reread its list.
 #[derive(Debug)]
 pub(super) struct ReadPermit {
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
     began: Instant,
 }
 
 impl ReadPermit {
-    /// Ends the turn. The place rests for as long as the read took, up to [`REST_MAX`], so that watches leave
+    /// Releases the permit after a cooldown as long as the read took, up to [`COOLDOWN_MAX`], so that watches leave
     /// time to others however many they are.
     pub fn release(self) {
-        let rest = self.began.elapsed().min(REST_MAX);
+        let rest = self.began.elapsed().min(COOLDOWN_MAX);
         tokio::spawn(async move {
             sleep(rest).await;
-            drop(self.place);
+            drop(self.permit);
         });
     }
 }
 
-/// Amount of something, of which one client has half at most, so that there is some for the others. Clones
-/// share it.
+/// A limited resource, of which one client may take at most half. Clones share it.
 #[derive(Debug, Clone)]
 pub(super) struct CapacityPool {
     max: usize,
@@ -146,17 +145,17 @@ impl CapacityPool {
     /// Returns the share of a client's request, which is empty at first.
     pub fn new_reservation(&self, client: &str) -> Reservation {
         Reservation {
-            room: self.clone(),
+            pool: self.clone(),
             client: client.to_owned(),
             amount: 0,
         }
     }
 }
 
-/// Part of a room, which is free again when this is dropped.
+/// Part of a pool, which is free again when this is dropped.
 #[derive(Debug)]
 pub(super) struct Reservation {
-    room: CapacityPool,
+    pool: CapacityPool,
     client: String,
     amount: usize,
 }
@@ -164,22 +163,22 @@ pub(super) struct Reservation {
 impl Reservation {
     /// Returns the most that one client can have.
     pub fn client_limit(&self) -> usize {
-        self.room.max / 2
+        self.pool.max / 2
     }
 
-    /// Makes it so large. Returns whether there was room for it; else it stays as it is.
+    /// Resizes it to `amount`. Returns whether the pool had enough capacity; else it stays as it is.
     pub fn try_resize(&mut self, amount: usize) -> bool {
         self.resize_within_limits(amount, false) == amount
     }
 
-    /// Makes it as large as there is room, at most `amount`. Returns its size.
+    /// Resizes it to as much of `amount` as is available. Returns its size.
     pub fn resize_up_to(&mut self, amount: usize) -> usize {
         self.resize_within_limits(amount, true)
     }
 
     /// Resizes it, and returns its size. Takes less than was asked for only with `is_partial`.
     fn resize_within_limits(&mut self, amount: usize, is_partial: bool) -> usize {
-        let CapacityPool { max, taken } = &self.room;
+        let CapacityPool { max, taken } = &self.pool;
         let mut taken = taken.lock();
         let own = taken.by_client.remove(&self.client).unwrap_or_default();
         let (others, own) = (taken.all - self.amount, own - self.amount);
@@ -208,18 +207,18 @@ mod tests {
 
     #[test]
     fn capacity_is_shared_and_released() {
-        let room = CapacityPool::new(100);
-        let (mut one, mut more) = (room.new_reservation("ann"), room.new_reservation("ann"));
+        let pool = CapacityPool::new(100);
+        let (mut one, mut more) = (pool.new_reservation("ann"), pool.new_reservation("ann"));
         assert!(one.try_resize(30) && !more.try_resize(21) && more.try_resize(20));
         assert_eq!(more.resize_up_to(100), 20, "half is for others");
-        let (mut other, mut last) = (room.new_reservation("bob"), room.new_reservation("eve"));
+        let (mut other, mut last) = (pool.new_reservation("bob"), pool.new_reservation("eve"));
         assert!(other.try_resize(40) && !last.try_resize(11) && last.try_resize(10));
         drop(one);
         assert!(!more.try_resize(51) && more.try_resize(50));
         assert_eq!(last.resize_up_to(20), 10);
         drop((more, other, last));
-        assert_eq!(room.taken.lock().all, 0);
-        assert!(room.taken.lock().by_client.is_empty());
+        assert_eq!(pool.taken.lock().all, 0);
+        assert!(pool.taken.lock().by_client.is_empty());
     }
 
     #[tokio::test]
@@ -238,7 +237,7 @@ mod tests {
         // Dropped with its watch, a turn is over at once.
         drop(next);
         assert!(
-            timeout(TURN_TIMEOUT, limits.acquire_read_permit())
+            timeout(QUEUE_TIMEOUT, limits.acquire_read_permit())
                 .await
                 .is_ok()
         );

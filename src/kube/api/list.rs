@@ -30,7 +30,7 @@ const LISTS_MAX: usize = 64;
 const LIST_BYTES_MAX: usize = 48 << 20;
 const LISTS_BYTES_MAX: usize = 192 << 20;
 /// Estimate of the memory for an object that is remembered, besides its texts.
-const SEEN_BYTES: usize = 256;
+const FINGERPRINT_BYTES: usize = 256;
 
 /// Selection of a list or a watch.
 #[derive(Debug, Clone)]
@@ -78,10 +78,10 @@ impl Page {
 pub(super) async fn handle_list(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> ApiResult {
-    let selected = ListQuery::from_request(call, about)?;
-    let mut page = Page::from_request(call, about.kind)?;
+    let selected = ListQuery::from_request(call, target)?;
+    let mut page = Page::from_request(call, target.kind)?;
     let (recent, limits) = (&router.list_cache, &router.limits);
     if let Some((version, ..)) = page.after
         && let Some(first) = recent.cached_state(&selected.key, version)
@@ -96,10 +96,10 @@ pub(super) async fn handle_list(
     // If the first page is no longer cached, later ones come from a fresh read, which has every object that
     // existed throughout. The version is read before queueing, because that fails without a quorum.
     let version = router.client().state_version().await;
-    let version = version.map_err(|e| to_object_api_error(e, about))?.version;
+    let version = version.map_err(|e| to_object_api_error(e, target))?.version;
     let made = async {
         let state = selected.read_state(version, router.client()).await;
-        let state = state.map_err(|e| to_object_api_error(e, about))?;
+        let state = state.map_err(|e| to_object_api_error(e, target))?;
         if page.limit.is_some() && cacheable_size(&state).is_none() {
             // Everything would be read again for each page.
             page.limit = None;
@@ -114,21 +114,21 @@ pub(super) async fn handle_list(
 
 impl ListQuery {
     /// Parses the selectors of a request for a collection.
-    pub fn from_request(call: &ApiRequest, about: &RequestTarget) -> Result<Self, StatusError> {
+    pub fn from_request(call: &ApiRequest, target: &RequestTarget) -> Result<Self, StatusError> {
         let labels = call.query_param("labelSelector");
         let fields = call.query_param("fieldSelector");
         let key = format!("{}\n{labels}\n{fields}", call.path);
         let labels = LabelSelector::parse(labels).map_err(StatusError::bad_request)?;
         let fields = FieldSelector::parse(fields).map_err(StatusError::bad_request)?;
-        if let Some(path) = fields.first_unknown_field(about.kind.kind) {
+        if let Some(path) = fields.first_unknown_field(target.kind.kind) {
             return Err(StatusError::bad_request(format!(
                 "field label not supported: {path}"
             )));
         }
         Ok(Self {
             key,
-            kind: about.kind,
-            space: about.space.clone(),
+            kind: target.kind,
+            space: target.space.clone(),
             labels,
             fields,
         })
@@ -266,7 +266,7 @@ pub(super) fn estimate_snapshot_size(known: &ListSnapshot) -> usize {
     let texts = |((space, name), seen): (&(String, String), &ObjectFingerprint)| {
         space.len() + name.len() + seen.identity.len()
     };
-    known.iter().map(|one| SEEN_BYTES + texts(one)).sum()
+    known.iter().map(|one| FINGERPRINT_BYTES + texts(one)).sum()
 }
 
 /// Hashes an object without its version. Runs for every object of a watched list, so it copies
@@ -329,9 +329,9 @@ struct CacheEntry {
 }
 
 /// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
-/// is not: it is too large, or has kept objects, which may be.
+/// is not: it is too large, or has stored objects, which may be.
 fn cacheable_size(state: &SwarmObjects) -> Option<usize> {
-    let bytes = state.kept.is_empty().then(|| state.estimated_bytes())?;
+    let bytes = state.stored.is_empty().then(|| state.estimated_bytes())?;
     (bytes <= LIST_BYTES_MAX).then_some(bytes)
 }
 

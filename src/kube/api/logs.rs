@@ -19,23 +19,23 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub(super) async fn handle_pod_log(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> ApiResult {
-    let state = router.read_state(about).await?;
-    let (workload, task) = view::find_pod(&state, about)?;
+    let state = router.read_state(target).await?;
+    let (workload, task) = view::find_pod(&state, target)?;
     let wanted = call.query_param("container");
     let task = if call.bool_param("previous") {
         previous_task(workload.tasks(&state), task).ok_or_else(|| {
             StatusError::bad_request(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
-                about.name
+                target.name
             ))
         })?
     } else {
         task
     };
     let reference = view::container_reference(&workload, task, wanted).ok_or_else(|| {
-        let pod = &about.name;
+        let pod = &target.name;
         StatusError::bad_request(format!("container {wanted} is not valid for pod {pod}"))
     })?;
     let request = LogsRequest {
@@ -48,7 +48,7 @@ pub(super) async fn handle_pod_log(
         ..LogsRequest::default()
     };
     let lines = router.client().logs(request).await;
-    let lines = lines.map_err(|e| to_object_api_error(e, about))?;
+    let lines = lines.map_err(|e| to_object_api_error(e, target))?;
     let printer = LogFormatter {
         has_times: call.bool_param("timestamps"),
         left: call.integer_param("limitBytes")?,

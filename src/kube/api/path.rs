@@ -78,14 +78,14 @@ fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<Rou
     let kind = kinds::find_by_resource(group, version, plural)?;
     let has_part = part.is_empty() || kind.parts.iter().any(|p| p.name == part);
     // An object of a kind with namespaces is found in one only.
-    let is_sound = if kind.is_namespaced {
+    let is_valid = if kind.is_namespaced {
         !space.is_empty() || name.is_empty()
     } else {
         space.is_empty()
     };
     let (space, name) = (space.to_owned(), name.to_owned());
     let target = RequestTarget { kind, space, name };
-    (has_part && is_sound).then(|| Route::Object(target, part.to_owned()))
+    (has_part && is_valid).then(|| Route::Object(target, part.to_owned()))
 }
 
 #[cfg(test)]

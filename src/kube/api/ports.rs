@@ -22,7 +22,7 @@ const EXPOSE: &str = "kubectl expose";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(250);
 /// Characters of an image's name that a path may contain.
-const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
+const ESCAPED_IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b':')
     .remove(b'.')
@@ -56,7 +56,7 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
 
 /// Returns the ports of an image that this host has.
 async fn local_image_ports(router: &Router, image: &str) -> Option<Vec<Value>> {
-    let image = utf8_percent_encode(image, IN_PATHS);
+    let image = utf8_percent_encode(image, ESCAPED_IN_PATHS);
     let target = format!("/images/{image}/json");
     let response = router.engine.send_without_body(Method::GET, &target).await;
     let response = response.ok()?;

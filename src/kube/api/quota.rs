@@ -87,7 +87,7 @@ pub(super) async fn sync_quota_to_grant(
     space: &str,
     old: Option<&Value>,
     new: Option<&Value>,
-    is_dry: bool,
+    is_dry_run: bool,
 ) -> Result<Vec<String>> {
     let name = old
         .or(new)
@@ -108,7 +108,7 @@ pub(super) async fn sync_quota_to_grant(
         replaces: Some(present),
     });
     let mut warnings = Vec::new();
-    if !is_dry {
+    if !is_dry_run {
         warnings = client.write(verb).await?.warnings;
     } else if let Some(refused) = client.write_permission_error(verb).await? {
         return Err(refused);

@@ -65,14 +65,14 @@ impl ApiRequest {
     pub async fn read(request: Request<Incoming>) -> Result<Self, StatusError> {
         let (head, body) = request.into_parts();
         // Such a client sends the body only if it is asked for it.
-        let is_awaited = head.headers.contains_key(EXPECT);
+        let expects_continue = head.headers.contains_key(EXPECT);
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
         let call = Self {
             method: head.method,
             path: head.uri.path().to_owned(),
             query: query.into_owned().collect(),
             headers: head.headers,
-            body: read_body(body, is_awaited).await?,
+            body: read_body(body, expects_continue).await?,
         };
         call.check_options()?;
         Ok(call)
@@ -253,7 +253,7 @@ pub(super) fn check_option_values<'a>(
     Err(StatusError::new(422, "Invalid", message))
 }
 
-async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, StatusError> {
+async fn read_body(mut body: Incoming, expects_continue: bool) -> Result<Vec<u8>, StatusError> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut bytes = Vec::new();
     if announced <= BODY_BYTES_MAX {
@@ -278,7 +278,7 @@ async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Stat
             return Ok(bytes);
         }
     }
-    if !is_awaited {
+    if !expects_continue {
         tokio::spawn(discard_body(body));
     }
     Err(StatusError::too_large(BODY_BYTES_MAX))

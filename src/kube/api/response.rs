@@ -29,9 +29,9 @@ pub(super) type HttpResponse = Response<Body>;
 pub(super) type ApiResult = Result<HttpResponse, StatusError>;
 
 /// Minimum size of a list that is compressed, bytes, as in Kubernetes.
-const PACKED_BYTES_MIN: usize = 128 << 10;
+const COMPRESSED_BYTES_MIN: usize = 128 << 10;
 /// Size of the pieces in which a list is sent, bytes.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum warnings of a response, and the maximum length of each in bytes.
 const WARNINGS_MAX: usize = 20;
 const WARNING_BYTES_MAX: usize = 1_000;
@@ -65,7 +65,7 @@ impl hyper::body::Body for ChunkedBody {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let length = self.0.len().min(PIECE_BYTES);
+        let length = self.0.len().min(CHUNK_BYTES);
         let piece = self.0.split_to(length);
         Poll::Ready((length > 0).then(|| Ok(Frame::data(piece))))
     }
@@ -80,42 +80,42 @@ impl hyper::body::Body for ChunkedBody {
 }
 
 /// Returns the response with a list, compressed if it is long and the client gains by that. A long one is
-/// refused if there is no `room` for it.
+/// refused if `reservation` cannot hold it.
 pub(super) fn list_response(
     call: &ApiRequest,
     mut body: Vec<u8>,
-    mut room: Reservation,
+    mut reservation: Reservation,
 ) -> ApiResult {
     let mut answer = buffered_response(200, "application/json", Bytes::new());
-    if body.len() < PACKED_BYTES_MIN {
+    if body.len() < COMPRESSED_BYTES_MIN {
         *answer.body_mut() = response::full_body(body);
         return Ok(answer);
     }
     let codings = call.header(ACCEPT_ENCODING);
     // In a large swarm, a list may fit only if it is compressed.
     if should_compress(call.header(HOST), codings)
-        || (accepts_gzip(codings) && !room.try_resize(body.len()))
+        || (accepts_gzip(codings) && !reservation.try_resize(body.len()))
     {
         body = gzip(&body);
         let headers = answer.headers_mut();
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         headers.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    if body.len() > room.client_limit() {
+    if body.len() > reservation.client_limit() {
         let message = format!(
             "the list response is {} bytes, over the per-client limit of {}: request it in pages \
              (limit) or compressed (Accept-Encoding: gzip)",
             body.len(),
-            room.client_limit()
+            reservation.client_limit()
         );
         return Err(StatusError::new(406, "NotAcceptable", message));
     }
-    if !room.try_resize(body.len()) {
+    if !reservation.try_resize(body.len()) {
         let why =
             "the response buffer is full because clients have not read earlier list responses";
         return Err(too_many_requests(why));
     }
-    *answer.body_mut() = ChunkedBody(bytes_with_guard(body.into(), room)).boxed_unsync();
+    *answer.body_mut() = ChunkedBody(bytes_with_guard(body.into(), reservation)).boxed_unsync();
     Ok(answer)
 }
 
@@ -174,8 +174,8 @@ pub(super) fn add_warnings(mut answer: HttpResponse, warnings: &[String]) -> Htt
 }
 
 /// Converts a manager's error on an object.
-pub(super) fn to_object_api_error(error: Error, about: &RequestTarget) -> StatusError {
-    let name = about.name.as_str();
+pub(super) fn to_object_api_error(error: Error, target: &RequestTarget) -> StatusError {
+    let name = target.name.as_str();
     let is_workload = error.object.starts_with("service ");
     let translated = skep_client::terms::Terminology::Kube.translate_error(&error);
     let error = translated.filter(|_| is_workload).unwrap_or(error);
@@ -184,13 +184,13 @@ pub(super) fn to_object_api_error(error: Error, about: &RequestTarget) -> Status
         hint => format!("{} ({hint})", error.message),
     };
     match error.code() {
-        Code::NotFound => StatusError::not_found(about.kind, name),
-        Code::Exists => StatusError::already_exists(about.kind, name),
-        Code::OutOfSequence => StatusError::conflict(about.kind, name),
+        Code::NotFound => StatusError::not_found(target.kind, name),
+        Code::Exists => StatusError::already_exists(target.kind, name),
+        Code::OutOfSequence => StatusError::conflict(target.kind, name),
         Code::Invalid | Code::Ambiguous | Code::Precondition | Code::Unsupported => {
             // Without a field, older versions of kubectl print no reason at all.
             let place = non_empty_or(&error.field, &error.object);
-            StatusError::invalid(about.kind, name, place, &why)
+            StatusError::invalid(target.kind, name, place, &why)
         }
         _ => to_api_error(&error),
     }
@@ -240,23 +240,25 @@ mod tests {
     async fn long_list_counts_against_the_budget_until_sent() {
         let (call, room) = (
             ApiRequest::for_create(b""),
-            CapacityPool::new(PACKED_BYTES_MIN * 12),
+            CapacityPool::new(COMPRESSED_BYTES_MIN * 12),
         );
         let list = |body: Vec<u8>| list_response(&call, body, room.new_reservation("ann"));
-        let body: Vec<u8> = (0..PACKED_BYTES_MIN * 5).map(|n| (n % 251) as u8).collect();
+        let body: Vec<u8> = (0..COMPRESSED_BYTES_MIN * 5)
+            .map(|n| (n % 251) as u8)
+            .collect();
         let answer = list(body.clone()).unwrap().into_body();
         assert_eq!(answer.size_hint().exact(), Some(body.len() as u64));
         let refused = list(body.clone()).unwrap_err();
         assert_eq!(refused.code, 429);
         // One that can never fit is not worth another try.
-        let refused = list(vec![0; PACKED_BYTES_MIN * 7]).unwrap_err();
+        let refused = list(vec![0; COMPRESSED_BYTES_MIN * 7]).unwrap_err();
         assert_eq!(refused.code, 406);
         let local = ApiRequest::for_create(b"").with(HOST, "localhost:2376");
         let local = local.with(ACCEPT_ENCODING, "gzip");
         let packed =
             super::list_response(&local, body.clone(), room.new_reservation("ann")).unwrap();
         assert_eq!(packed.headers()[CONTENT_ENCODING], "gzip");
-        assert!(list(vec![0; PACKED_BYTES_MIN - 1]).is_ok());
+        assert!(list(vec![0; COMPRESSED_BYTES_MIN - 1]).is_ok());
         let sent = answer.collect().await.unwrap();
         assert!(list(body.clone()).is_err(), "not before");
         assert_eq!(sent.to_bytes(), body);

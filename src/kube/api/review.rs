@@ -37,8 +37,8 @@ enum SwarmAction {
 pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> ApiResult {
     let mut review = call.body_object()?;
     let asked = review.pointer("/spec/resourceAttributes");
-    let deed = asked.map_or(SwarmAction::Read, action_for_attributes);
-    let refused = denial_reason(client, deed)
+    let action = asked.map_or(SwarmAction::Read, action_for_attributes);
+    let refused = denial_reason(client, action)
         .await
         .map_err(|e| to_api_error(&e))?;
     let status = object_without_nulls([
@@ -50,8 +50,8 @@ pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> 
 }
 
 /// Returns why the client may not do it; `None` if it may.
-async fn denial_reason(client: &Client, deed: SwarmAction) -> Result<Option<String>> {
-    let refused = match deed {
+async fn denial_reason(client: &Client, action: SwarmAction) -> Result<Option<String>> {
+    let refused = match action {
         // Refuses a client whose context is revoked.
         SwarmAction::Read => client.state_version().await.map(|_| None),
         SwarmAction::ReadSecret(verb) => {
@@ -166,7 +166,7 @@ mod tests {
             (&*spec.name, &*spec.labels[STACK_LABEL]),
             ("shop_web", "shop")
         );
-        let of_object = |deed| match deed {
+        let of_object = |action| match action {
             SwarmAction::Write(Verb::CreateFile(made))
             | SwarmAction::ReadSecret(Verb::CreateFile(made)) => {
                 let labels = made.spec.unwrap().labels;

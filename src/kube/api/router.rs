@@ -83,12 +83,12 @@ impl Router {
     /// Reads the part of the swarm that an object is made of.
     pub(super) async fn read_state(
         &self,
-        about: &RequestTarget,
+        target: &RequestTarget,
     ) -> Result<SwarmObjects, StatusError> {
-        let read = SwarmObjects::read(&self.client, about.kind.kind, &about.space, &about.name);
+        let read = SwarmObjects::read(&self.client, target.kind.kind, &target.space, &target.name);
         Box::pin(read)
             .await
-            .map_err(|e| to_object_api_error(e, about))
+            .map_err(|e| to_object_api_error(e, target))
     }
 
     /// Returns the client's part of one of the limits, which is empty at first.

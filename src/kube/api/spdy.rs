@@ -17,11 +17,11 @@ use crate::spdy::{self, Connection, Event, OpenedStream, ResetReason};
 const STREAMS_MAX: usize = 512;
 /// Maximum pieces that wait in a stream's queue, and the maximum size of each in bytes.
 const WAITING_MAX: usize = 8;
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// Read buffer of a connection, bytes.
 const BUFFER_BYTES: usize = 16 << 10;
 /// Time without a byte from the client after which it is asked for one. It has as long to answer.
-const QUIET: Duration = Duration::from_mins(2);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Number of the pings to the client; even, because odd ones are its own.
 const PING: u32 = 2;
 
@@ -86,19 +86,19 @@ impl StreamReceiver {
 /// Sends to the client on a stream.
 pub(super) struct StreamSender {
     stream: u32,
-    outlet: Arc<FrameWriter>,
+    writer: Arc<FrameWriter>,
 }
 
 impl StreamSender {
     pub async fn send(&self, data: &[u8]) -> Result<()> {
         let frames = spdy::data_frames(self.stream, data, false);
-        self.outlet.send(&frames).await
+        self.writer.send(&frames).await
     }
 
     /// Closes the server's side of the stream.
     pub async fn close(&self) -> Result<()> {
         let frames = spdy::data_frames(self.stream, &[], true);
-        self.outlet.send(&frames).await
+        self.writer.send(&frames).await
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) struct Session {
     messages: Option<MessageReader>,
     connection: Connection,
     streams: BTreeMap<u32, StreamQueue>,
-    outlet: Arc<FrameWriter>,
+    writer: Arc<FrameWriter>,
 }
 
 impl Session {
@@ -134,7 +134,7 @@ impl Session {
             messages: is_tunnel.then(MessageReader::default),
             connection: Connection::default(),
             streams: BTreeMap::new(),
-            outlet: Arc::new(FrameWriter::new(to, is_tunnel)),
+            writer: Arc::new(FrameWriter::new(to, is_tunnel)),
         }
     }
 
@@ -160,7 +160,7 @@ impl Session {
                 }
                 Some(Event::Ping(number)) => {
                     if number % 2 == 1 {
-                        self.outlet.send(&spdy::ping_frame(number)).await?;
+                        self.writer.send(&spdy::ping_frame(number)).await?;
                     }
                 }
                 // Kubernetes' clients have given up all streams before.
@@ -186,11 +186,11 @@ impl Session {
         self.streams.retain(|_, queue| !queue.data.is_closed());
         if self.streams.len() >= STREAMS_MAX {
             let refusal = spdy::reset_frame(opened.stream, ResetReason::Refused);
-            self.outlet.send(&refusal).await?;
+            self.writer.send(&refusal).await?;
             return Ok(None);
         }
         let reply = self.connection.accept_stream(opened.stream);
-        self.outlet.send(&reply).await?;
+        self.writer.send(&reply).await?;
         let (data, from) = mpsc::channel(WAITING_MAX);
         if opened.is_last {
             let _ = data.try_send(None);
@@ -205,7 +205,7 @@ impl Session {
             from: StreamReceiver(from),
             to: StreamSender {
                 stream: opened.stream,
-                outlet: self.outlet.clone(),
+                writer: self.writer.clone(),
             },
             gone,
             opened,
@@ -219,11 +219,11 @@ impl Session {
             return Ok(());
         };
         while !data.is_empty() {
-            let piece = data.split_to(data.len().min(PIECE_BYTES));
-            push_chunk(queue, Some(piece), &self.outlet).await?;
+            let piece = data.split_to(data.len().min(CHUNK_BYTES));
+            push_chunk(queue, Some(piece), &self.writer).await?;
         }
         if is_last {
-            push_chunk(queue, None, &self.outlet).await?;
+            push_chunk(queue, None, &self.writer).await?;
         }
         Ok(())
     }
@@ -232,14 +232,14 @@ impl Session {
     async fn read(&mut self) -> Result<()> {
         let mut is_asked = false;
         let length = loop {
-            match tokio::time::timeout(QUIET, self.from.read(&mut self.buffer)).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.from.read(&mut self.buffer)).await {
                 Ok(read) => break read.map_err(disconnect_error)?,
                 Err(_) if is_asked => {
                     return Err(Error::timeout("the client is not responding"));
                 }
                 Err(_) => {
                     is_asked = true;
-                    self.outlet.send(&spdy::ping_frame(PING)).await?;
+                    self.writer.send(&spdy::ping_frame(PING)).await?;
                 }
             }
         };
@@ -255,14 +255,14 @@ impl Session {
             match message.map_err(|malformed| Error::invalid("message", malformed.to_string()))? {
                 None => return Ok(()),
                 Some(Message::Data(data)) => self.connection.feed(&data),
-                Some(Message::Ping(data)) => self.outlet.write(&socket::pong_frame(&data)).await?,
+                Some(Message::Ping(data)) => self.writer.write(&socket::pong_frame(&data)).await?,
                 Some(Message::Close) => self.is_open = false,
             }
         }
     }
 }
 
-async fn push_chunk(queue: &StreamQueue, piece: Option<Bytes>, outlet: &FrameWriter) -> Result<()> {
+async fn push_chunk(queue: &StreamQueue, piece: Option<Bytes>, writer: &FrameWriter) -> Result<()> {
     loop {
         tokio::select! {
             place = queue.data.reserve() => {
@@ -273,7 +273,7 @@ async fn push_chunk(queue: &StreamQueue, piece: Option<Bytes>, outlet: &FrameWri
                 return Ok(());
             }
             // Fails if the client is gone, which nobody would see otherwise.
-            () = tokio::time::sleep(QUIET) => outlet.send(&spdy::ping_frame(PING)).await?,
+            () = tokio::time::sleep(IDLE_TIMEOUT) => writer.send(&spdy::ping_frame(PING)).await?,
         }
     }
 }

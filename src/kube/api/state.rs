@@ -34,7 +34,7 @@ pub(super) struct SwarmObjects {
     pub services: Vec<Service>,
     pub tasks: BTreeMap<ServiceId, Vec<Task>>,
     pub nodes: BTreeMap<NodeId, Node>,
-    pub kept: Vec<StoredObject>,
+    pub stored: Vec<StoredObject>,
     pub volumes: VolumeIndex,
     /// Id of the ingress network, whose addresses are no service's own.
     pub ingress: String,
@@ -92,7 +92,7 @@ pub(super) fn backing_swarm_kinds(kind: &str) -> Vec<Kind> {
 }
 
 impl SwarmObjects {
-    /// Returns about how much memory it takes, without kept objects, bytes.
+    /// Returns about how much memory it takes, without stored objects, bytes.
     pub fn estimated_bytes(&self) -> usize {
         // Decoded, fields take about twice as much.
         let one = |length: usize| OBJECT_BYTES + 2 * length;
@@ -177,11 +177,11 @@ impl SwarmObjects {
             state.load = client.resource_usage(request).await?;
         }
         if needs(RequiredData::Stored) {
-            state.kept = state.read_stored_objects(client, kind, space, name).await?;
+            state.stored = state.read_stored_objects(client, kind, space, name).await?;
         }
-        if kind == quota::KIND && !state.kept.is_empty() {
+        if kind == quota::KIND && !state.stored.is_empty() {
             let cluster = client.cluster().await?;
-            for kept in &state.kept {
+            for kept in &state.stored {
                 let space = crate::str_at(&kept.record.object, "/metadata/namespace");
                 let used = Box::pin(client.quota_usage(space)).await?;
                 state
@@ -192,7 +192,7 @@ impl SwarmObjects {
         Ok(state)
     }
 
-    /// Reads the kept objects that are needed for those of a kind.
+    /// Reads the stored objects that are needed for those of a kind.
     async fn read_stored_objects(
         &self,
         client: &Client,

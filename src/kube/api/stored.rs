@@ -26,8 +26,8 @@ use super::workload::get_pod_template;
 use crate::import::claim::VolumeSourcesBySubPath;
 use crate::json::set_field;
 
-/// Kinds of kept objects that change how workloads run.
-pub(super) const EFFECTIVE: &[&str] = &[
+/// Kinds of stored objects that change how workloads run.
+pub(super) const RELATED_KINDS: &[&str] = &[
     "Service",
     "ConfigMap",
     "Secret",
@@ -182,7 +182,7 @@ async fn read_config(client: &Client, reference: &str) -> Result<Option<StoredOb
     }
 }
 
-/// Reads the kept objects of one kind, or of all, in one namespace, or in all.
+/// Reads the stored objects of one kind, or of all, in one namespace, or in all.
 pub(super) async fn list_objects(
     client: &Client,
     kind: Option<&str>,
@@ -224,7 +224,7 @@ fn claim_volume_sources(object: &KubeObject) -> VolumeSourcesBySubPath {
     serde_json::from_str(object.volumes()).unwrap_or_default()
 }
 
-/// Reads one kept object; `space` is empty for a kind without namespaces.
+/// Reads one stored object; `space` is empty for a kind without namespaces.
 pub(super) async fn get_object(
     client: &Client,
     kind: &str,
@@ -254,7 +254,7 @@ pub(super) async fn related_objects(
     let mut listed = list_keys(client, None, Some(space)).await?;
     listed.retain(|object| match object.kind.as_str() {
         "ConfigMap" | "Secret" => names.contains(backing_config_name(object)),
-        kind => EFFECTIVE.contains(&kind),
+        kind => RELATED_KINDS.contains(&kind),
     });
     let kept = read_records(client, listed).await?;
     Ok(kept.into_iter().map(|kept| kept.record.object).collect())

@@ -6,8 +6,8 @@ use tungstenite::handshake::derive_accept_key;
 use super::response::{HttpResponse, buffered_response};
 
 /// Headers with the protocols that a client offers, and that the server has chosen.
-const OF_WEBSOCKETS: HeaderName = HeaderName::from_static("sec-websocket-protocol");
-const OF_SPDY: HeaderName = HeaderName::from_static("x-stream-protocol-version");
+const WEBSOCKET_PROTOCOL: HeaderName = HeaderName::from_static("sec-websocket-protocol");
+const SPDY_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 
 /// Protocol of the connection after the upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,11 +26,15 @@ pub(super) type Protocol = (StreamTransport, &'static str);
 fn negotiate_protocol(headers: &HeaderMap, known: &[Protocol]) -> Option<Protocol> {
     let wanted = headers.get(UPGRADE)?.to_str().ok()?;
     let is_spdy = wanted.eq_ignore_ascii_case("SPDY/3.1");
-    let offers = headers.get_all(if is_spdy { OF_SPDY } else { OF_WEBSOCKETS });
+    let offers = headers.get_all(if is_spdy {
+        SPDY_PROTOCOL
+    } else {
+        WEBSOCKET_PROTOCOL
+    });
     let offers = offers.iter().filter_map(|value| value.to_str().ok());
     let offers: Vec<&str> = offers.flat_map(|v| v.split(',')).map(str::trim).collect();
-    let fits = |(carrier, name): &&Protocol| {
-        (*carrier == StreamTransport::Spdy) == is_spdy && offers.contains(name)
+    let fits = |(transport, name): &&Protocol| {
+        (*transport == StreamTransport::Spdy) == is_spdy && offers.contains(name)
     };
     known.iter().find(fits).copied()
 }
@@ -40,24 +44,24 @@ pub(super) fn switch_protocols(
     headers: &HeaderMap,
     known: &[Protocol],
 ) -> Option<(StreamTransport, HttpResponse)> {
-    let (carrier, protocol) = negotiate_protocol(headers, known)?;
+    let (transport, protocol) = negotiate_protocol(headers, known)?;
     let mut answer = buffered_response(101, "text/plain", "");
     let fields = answer.headers_mut();
     fields.clear();
     fields.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     let protocol = HeaderValue::from_static(protocol);
-    if carrier == StreamTransport::Spdy {
+    if transport == StreamTransport::Spdy {
         fields.insert(UPGRADE, HeaderValue::from_static("SPDY/3.1"));
-        fields.insert(OF_SPDY, protocol);
-        return Some((carrier, answer));
+        fields.insert(SPDY_PROTOCOL, protocol);
+        return Some((transport, answer));
     }
     fields.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    fields.insert(OF_WEBSOCKETS, protocol);
+    fields.insert(WEBSOCKET_PROTOCOL, protocol);
     let key = headers.get("sec-websocket-key").map(HeaderValue::as_bytes);
     if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.unwrap_or_default())) {
         fields.insert("sec-websocket-accept", accept);
     }
-    Some((carrier, answer))
+    Some((transport, answer))
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ struct Watch {
     events: Streaming<Event>,
     known: Arc<ListSnapshot>,
     /// Memory for what is known.
-    room: Reservation,
+    reservation: Reservation,
     last: LastKnownObjects,
     /// Whether the client wants to be told when the present objects are complete.
     is_initial: bool,
@@ -68,29 +68,29 @@ struct Watch {
     next_change: Option<Instant>,
     end: Instant,
     /// Its part of the watches that there may be.
-    _own: Reservation,
+    _slot: Reservation,
 }
 
 /// Answers a watch.
 pub(super) async fn start_watch(
     router: &Arc<Router>,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> ApiResult {
     let limits = &router.limits;
-    let mut own = router.new_reservation(&limits.watches);
-    if !own.try_resize(1) {
+    let mut slot = router.new_reservation(&limits.watches);
+    if !slot.try_resize(1) {
         let why = "too many watches are open on this host or for this client";
         return Err(too_many_requests(why));
     }
-    let selected = ListQuery::from_request(call, about)?;
+    let selected = ListQuery::from_request(call, target)?;
     let is_initial = call.bool_param("sendInitialEvents");
     let known = match (is_initial, call.query_param("resourceVersion")) {
         (true, _) | (_, "" | "0") => Arc::default(),
         (_, text) => {
             let version = text.parse().map_err(|_| {
                 let why = format!("Invalid value: {text:?}");
-                StatusError::invalid(about.kind, "", "resourceVersion", &why)
+                StatusError::invalid(target.kind, "", "resourceVersion", &why)
             })?;
             match router.list_cache.cached_snapshot(&selected.key, version) {
                 Some(known) => known,
@@ -122,7 +122,7 @@ pub(super) async fn start_watch(
         selected,
         events,
         known,
-        room: router.new_reservation(&limits.known),
+        reservation: router.new_reservation(&limits.known),
         last: LastKnownObjects::new(router.new_reservation(&limits.last)),
         is_initial,
         has_columns: false,
@@ -131,7 +131,7 @@ pub(super) async fn start_watch(
         next_read: Instant::now(),
         next_change: None,
         end: Instant::now() + duration.min(DURATION_MAX),
-        _own: own,
+        _slot: slot,
     };
     let lines = stream::unfold(Some(watch), |watch| async move {
         let mut watch = watch?;
@@ -176,11 +176,11 @@ impl Watch {
                 continue;
             }
             let limits = self.router.limits.clone();
-            let Ok(turn) = timeout_at(self.end, limits.acquire_read_permit()).await else {
+            let Ok(permit) = timeout_at(self.end, limits.acquire_read_permit()).await else {
                 return Ok(None);
             };
             let lines = self.read_changes(version).await?;
-            turn.release();
+            permit.release();
             if is_polled {
                 self.next_change = Some(Instant::now() + POLL);
             }
@@ -206,7 +206,7 @@ impl Watch {
         });
         let items = self.selected.matching_objects(&state);
         let now = build_snapshot(&items);
-        if !self.room.try_resize(estimate_snapshot_size(&now)) {
+        if !self.reservation.try_resize(estimate_snapshot_size(&now)) {
             let why = "the watches on this host have reached their memory limit";
             return Err(Error::new(Code::Exhausted, why)
                 .hint("narrow the watch with a selector or a namespace, or use another manager"));
@@ -246,8 +246,8 @@ impl Watch {
         if is_end || (has_changes && self.call.bool_param("allowWatchBookmarks")) {
             let mut metadata = json!({"resourceVersion": state.version.to_string()});
             if is_end {
-                let notes = json!({"k8s.io/initial-events-end": "true"});
-                set_field(&mut metadata, "annotations", notes);
+                let annotations = json!({"k8s.io/initial-events-end": "true"});
+                set_field(&mut metadata, "annotations", annotations);
             }
             let kind = self.selected.kind;
             let api = kind.api_version();

@@ -16,13 +16,13 @@ impl Importer {
     /// Converts a container to a task that has only this one. `spec` has the settings of its pod.
     pub(super) fn convert_container(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         container: &Container,
         key: &str,
         mut spec: ContainerSpec,
     ) -> Result<TaskSpec> {
-        let who = common.who;
-        let meta = &common.pod.metadata;
+        let who = context.who;
+        let meta = &context.pod.metadata;
         spec.image = container.image.to_string();
         if spec.image.trim().is_empty() {
             let text = format!("container {}: image is missing", container.name);
@@ -30,9 +30,9 @@ impl Importer {
         }
         let labels = meta.labels.iter();
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
-        common.allowance.consume(length)?;
+        context.budget.consume(length)?;
         spec.labels = labels.map(|(k, v)| (k.clone(), v.to_string())).collect();
-        let environment = self.convert_environment(common, container)?;
+        let environment = self.convert_environment(context, container)?;
         let mut words = |words: &[ScalarString]| -> Result<Vec<String>> {
             let mut texts = Vec::new();
             for word in words {
@@ -57,8 +57,8 @@ impl Importer {
         spec.open_stdin = *container.stdin;
         spec.tty = *container.tty;
         let mut task = self.convert_resources(who, &container.resources);
-        self.convert_security(common, &container.security_context, &mut spec);
-        self.convert_mounts(common, container, &mut spec)?;
+        self.convert_security(context, &container.security_context, &mut spec);
+        self.convert_mounts(context, container, &mut spec)?;
         if spec.mounts.iter().any(|mount| mount.target.is_empty()) {
             let why = "volumeMounts.mountPath is missing";
             self.report_invalid_value(who, format!("container {}: {why}", container.name));
@@ -125,11 +125,11 @@ impl Importer {
 
     fn convert_security(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         own: &Security,
         spec: &mut ContainerSpec,
     ) {
-        let all = &common.pod.spec.security_context;
+        let all = &context.pod.spec.security_context;
         let user = own.run_as_user.or(*all.run_as_user);
         let group = own.run_as_group.or(*all.run_as_group);
         if user.is_some_and(|user| user != 0) {
@@ -145,7 +145,7 @@ impl Importer {
                     "runAsGroup {group} is ignored: a group requires a user; set user: \
                      \"UID:{group}\" with the image's UID"
                 );
-                self.remarks.add(common.who, text);
+                self.remarks.add(context.who, text);
                 String::new()
             }
             (None, None) => String::new(),
@@ -154,7 +154,7 @@ impl Importer {
         if *own.privileged {
             let text = "runs only on nodes that allow privileged containers: skep node update --allow \
                  privileged NODE";
-            self.remarks.add(common.who, text);
+            self.remarks.add(context.who, text);
         }
         spec.read_only = *own.read_only_root_filesystem;
         let texts = |words: &[ScalarString]| -> Vec<String> {
@@ -178,7 +178,7 @@ impl Importer {
             }
             "Localhost" => {
                 let text = "the seccomp profile is ignored: set seccomp=FILE in security_opt";
-                self.remarks.add(common.who, text);
+                self.remarks.add(context.who, text);
             }
             _ => {}
         }

@@ -47,14 +47,14 @@ impl Variable {
 #[derive(Debug)]
 pub struct Environment<'a> {
     known: BTreeMap<String, Variable>,
-    allowance: &'a ByteBudget<'a>,
+    budget: &'a ByteBudget<'a>,
 }
 
 impl<'a> Environment<'a> {
-    fn new(allowance: &'a ByteBudget<'a>) -> Self {
+    fn new(budget: &'a ByteBudget<'a>) -> Self {
         Self {
             known: BTreeMap::new(),
-            allowance,
+            budget,
         }
     }
 
@@ -91,7 +91,7 @@ impl<'a> Environment<'a> {
                     }
                 }
             };
-            self.allowance.consume(next.len())?;
+            self.budget.consume(next.len())?;
             out.push_str(&next);
         }
         Ok((out, unknown))
@@ -111,7 +111,7 @@ impl<'a> Environment<'a> {
                     None => Cow::Owned(Variable::from_literal(&format!("$({name})"))),
                 },
             };
-            self.allowance.consume(next.text.as_str().len())?;
+            self.budget.consume(next.text.as_str().len())?;
             made.plain = made.plain.zip(next.plain.as_deref()).map(|(a, b)| a + b);
             made.value.push_str(&next.value);
             made.text = made.text.concat_with(&next.text);
@@ -155,11 +155,11 @@ impl Importer {
     /// Converts the variables of a container. Its pod supplies names and labels for field references.
     pub(super) fn convert_environment<'a>(
         &mut self,
-        common: &'a PodContext<'_>,
+        context: &'a PodContext<'_>,
         of: &Container,
     ) -> Result<Environment<'a>> {
-        let (who, pod) = (common.who, &common.pod.metadata);
-        let mut environment = Environment::new(&common.allowance);
+        let (who, pod) = (context.who, &context.pod.metadata);
+        let mut environment = Environment::new(&context.budget);
         for from in &of.env_from {
             self.convert_env_from(who, from, &mut environment)?;
         }
@@ -169,7 +169,7 @@ impl Importer {
                 Some(source) => {
                     let found = self.convert_value_from(who, pod, &variable.name, source);
                     let text = found.as_ref().map_or("", |found| found.text.as_str());
-                    common.allowance.consume(text.len())?;
+                    context.budget.consume(text.len())?;
                     found
                 }
             };
@@ -199,7 +199,7 @@ impl Importer {
         ];
         for (kind, named) in found {
             let Some(named) = named else { continue };
-            let Some(contents) = self.shelf.get(kind, &named.name) else {
+            let Some(contents) = self.data_objects.get(kind, &named.name) else {
                 if !*named.optional {
                     let text = format!(
                         "{} {} is not in the file: add its values to environment",
@@ -212,7 +212,7 @@ impl Importer {
             };
             for (key, value) in &*contents {
                 let length = from.prefix.len() + key.len() + value.len();
-                into.allowance.consume(length)?;
+                into.budget.consume(length)?;
                 let name = format!("{}{key}", from.prefix);
                 let value = Variable::from_literal(&String::from_utf8_lossy(value));
                 into.set(&name, value);
@@ -255,7 +255,7 @@ impl Importer {
         kind: DataObjectKind,
         key: &KeyRef,
     ) -> Option<Variable> {
-        let contents = self.shelf.get(kind, &key.name);
+        let contents = self.data_objects.get(kind, &key.name);
         let found = contents.as_ref().and_then(|c| c.get(&*key.key));
         if let Some(value) = found {
             let value = Variable::from_literal(&String::from_utf8_lossy(value));
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn variables_expand_in_other_variables_and_commands() {
-        let allowance = ByteBudget::new("Pod p");
-        let mut environment = Environment::new(&allowance);
+        let budget = ByteBudget::new("Pod p");
+        let mut environment = Environment::new(&budget);
         environment.set("A", environment.expand_value("one").unwrap());
         environment.set("ID", Variable::from_template("{{.Task.ID}}"));
         let value = environment.expand_value("$(A)/$$(A)/$(NO)/$5 {{x}} $(ID)");
@@ -334,8 +334,8 @@ mod tests {
 
     #[test]
     fn exponential_variable_expansion_is_rejected() {
-        let allowance = ByteBudget::new("Pod p");
-        let mut environment = Environment::new(&allowance);
+        let budget = ByteBudget::new("Pod p");
+        let mut environment = Environment::new(&budget);
         environment.set("A", environment.expand_value("0123456789abcdef").unwrap());
         let refused = (0..40).find_map(|_| match environment.expand_value("$(A)$(A)") {
             Ok(value) => {

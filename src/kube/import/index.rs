@@ -8,7 +8,7 @@ use super::{ConvertedWorkload, Importer};
 use crate::by_label::LabelIndex;
 use crate::selector::LabelSelector;
 
-/// Places of workloads in [`Importer::made`].
+/// Places of workloads in [`Importer::workloads`].
 pub struct WorkloadIndex {
     by_label: LabelIndex<usize>,
     /// By kind and name.
@@ -42,10 +42,10 @@ impl Importer {
     ) -> Vec<usize> {
         let index = self
             .index
-            .get_or_insert_with(|| WorkloadIndex::new(&self.made));
+            .get_or_insert_with(|| WorkloadIndex::new(&self.workloads));
         let wanted: LabelSelector = label_pairs(labels).collect();
         let near = index.by_label.candidates(&wanted).copied();
-        let found = near.filter(|place| self.made.get(*place).is_some_and(&fits));
+        let found = near.filter(|place| self.workloads.get(*place).is_some_and(&fits));
         found.take(most).collect()
     }
 
@@ -53,8 +53,8 @@ impl Importer {
     pub(super) fn find_by_name(&mut self, kind: &str, name: &str) -> Option<&ConvertedWorkload> {
         let index = self
             .index
-            .get_or_insert_with(|| WorkloadIndex::new(&self.made));
+            .get_or_insert_with(|| WorkloadIndex::new(&self.workloads));
         let place = index.by_name.get(&(kind.to_owned(), name.to_owned()))?;
-        self.made.get(*place)
+        self.workloads.get(*place)
     }
 }

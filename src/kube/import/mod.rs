@@ -71,7 +71,7 @@ struct Importer {
     /// First value that no service can run with.
     invalid: Option<Error>,
     objects: read::ObjectReader,
-    shelf: ConfigMapSecretStore,
+    data_objects: ConfigMapSecretStore,
     /// Whether the stack has other parts, whose names this import cannot see.
     is_partial: bool,
     /// Namespace of the objects; `None` if they have several.
@@ -80,11 +80,11 @@ struct Importer {
     claims: BTreeMap<String, claim::ClaimBindings>,
     /// Keys of volumes that were chosen freely, by what the volume is.
     volume_keys: BTreeMap<String, String>,
-    made: Vec<ConvertedWorkload>,
-    /// Index of `made`; `None` until all workloads are converted.
+    workloads: Vec<ConvertedWorkload>,
+    /// Index of `workloads`; `None` until all workloads are converted.
     index: Option<index::WorkloadIndex>,
     /// Where a port of a service's address leads, by the service and the port with its protocol.
-    leads: BTreeMap<(String, String), String>,
+    port_mappings: BTreeMap<(String, String), String>,
     /// Service that has each published port; `None` until all workloads are converted.
     published: Option<service::PortOwners>,
 }
@@ -211,7 +211,7 @@ impl Importer {
             "ConfigMap" | "Secret" => {
                 let data: types::Data = self.objects.read(object, &who)?;
                 self.report_metadata(&who, &data.metadata);
-                self.shelf.insert(kind, &who, data)?;
+                self.data_objects.insert(kind, &who, data)?;
             }
             "Pod" => {
                 let pod: types::Pod = self.objects.read(object, &who)?;
@@ -263,8 +263,8 @@ impl Importer {
             return false;
         }
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
-        let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
-        let text = if is_elsewhen {
+        let is_skipped = !when.split(',').any(|w| deploys.contains(&w.trim()));
+        let text = if is_skipped {
             format!("this Helm hook is ignored: it runs at {when}, not on deploy")
         } else {
             format!(
@@ -273,7 +273,7 @@ impl Importer {
             )
         };
         self.remarks.add(who, text);
-        is_elsewhen
+        is_skipped
     }
 
     /// Handles the metadata of an object that is no workload: its labels have no effect.
@@ -301,7 +301,7 @@ impl Importer {
     fn finish(&mut self) {
         self.add_headless_service_aliases();
         std::mem::take(&mut self.objects).report_unused_keys(UNSUPPORTED_KEYS, &mut self.remarks);
-        for who in self.shelf.unused_objects() {
+        for who in self.data_objects.unused_objects() {
             self.remarks.add(&who, "not imported: no container uses it");
         }
         if !self.stack.secrets.is_empty() {

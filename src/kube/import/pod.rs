@@ -25,7 +25,7 @@ pub struct PodContext<'a> {
     /// Volumes of the pod.
     pub volumes: PodVolumes<'a>,
     /// Bytes that the containers may have together.
-    pub allowance: ByteBudget<'a>,
+    pub budget: ByteBudget<'a>,
 }
 
 impl Importer {
@@ -54,13 +54,13 @@ impl Importer {
             // Pods of a StatefulSet are numbered from 0, and programs read their number there.
             base.hostname = format!("{}-{{{{.Task.Index}}}}", units::sanitize_name(name));
         }
-        let common = PodContext {
+        let context = PodContext {
             who,
             pod,
             volumes: PodVolumes::new(kind, name, spec, claims),
-            allowance: ByteBudget::new(who),
+            budget: ByteBudget::new(who),
         };
-        for (name, volume) in common.volumes.unmounted_volumes() {
+        for (name, volume) in context.volumes.unmounted_volumes() {
             volume.mark_handled();
             let text = format!("the volume {name} is ignored: no container mounts it");
             self.remarks.add(who, text);
@@ -75,15 +75,15 @@ impl Importer {
             groups: base.groups.clone(),
             ..ContainerSpec::default()
         };
-        let own = self.convert_container(&common, first, &main, base)?;
-        self.publish_host_ports(&common, first, &mut service);
+        let own = self.convert_container(&context, first, &main, base)?;
+        self.publish_host_ports(&context, first, &mut service);
         let task = service.task();
         (task.container, task.resources, task.gpus) = (own.container, own.resources, own.gpus);
         let (mut companions, mut inits) = (Vec::new(), 0_usize);
         let beside = beside.iter().zip(repeat(false));
         let before = spec.init_containers.iter().zip(repeat(true));
         for (container, is_first) in before.chain(beside) {
-            common.allowance.consume(shared.groups.len())?;
+            context.budget.consume(shared.groups.len())?;
             // An init container that always restarts is a sidecar.
             let is_init = is_first && *container.restart_policy != *"Always";
             if is_first && !is_init {
@@ -95,8 +95,8 @@ impl Importer {
             }
             let key = format!("{name}-{}", container.name);
             let key = units::unique_sanitized_name(&self.stack.containers, &key);
-            let own = self.convert_container(&common, container, &key, shared.clone())?;
-            self.publish_host_ports(&common, container, &mut service);
+            let own = self.convert_container(&context, container, &key, shared.clone())?;
+            self.publish_host_ports(&context, container, &mut service);
             if own.gpus.is_some() {
                 let why = "resources nvidia.com/gpu can only be set for the pod's first container";
                 self.report_invalid_value(who, format!("container {}: {why}", container.name));
@@ -171,12 +171,12 @@ impl Importer {
     /// Publishes a container's host ports on its node; for a pod on the host's network, all its ports.
     fn publish_host_ports(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         container: &Container,
         service: &mut ImportedService,
     ) {
         for port in &container.ports {
-            let own = common.pod.spec.host_network.then(|| *port.container_port);
+            let own = context.pod.spec.host_network.then(|| *port.container_port);
             let Some(published) = port.host_port.or(own) else {
                 continue;
             };
@@ -184,7 +184,7 @@ impl Importer {
             if let Err(why) =
                 service.publish(bind, published, target, &port.protocol, PortMode::Host)
             {
-                self.report_invalid_value(common.who, format!("ports.protocol: {why}"));
+                self.report_invalid_value(context.who, format!("ports.protocol: {why}"));
             }
         }
     }

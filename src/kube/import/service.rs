@@ -94,7 +94,7 @@ impl Importer {
         };
         if !others.is_empty() {
             let named = others.iter().take(NAMED_MAX);
-            let named = named.filter_map(|place| Some(self.made.get(*place)?.who.as_str()));
+            let named = named.filter_map(|place| Some(self.workloads.get(*place)?.who.as_str()));
             let mut names = named.collect::<Vec<_>>().join(", ");
             if others.len() > NAMED_MAX {
                 names.push_str(" and others");
@@ -102,7 +102,7 @@ impl Importer {
             let text = format!("routes to only one of the workloads it selects, not to {names}");
             self.remarks.add(who, text);
         }
-        let Some(made) = self.made.get_mut(index) else {
+        let Some(made) = self.workloads.get_mut(index) else {
             return;
         };
         if *spec.cluster_ip == *"None" {
@@ -132,7 +132,7 @@ impl Importer {
     /// Gives services the names of headless Kubernetes Services, which lead to the tasks
     /// themselves.
     pub(super) fn add_headless_service_aliases(&mut self) {
-        for made in std::mem::take(&mut self.made) {
+        for made in std::mem::take(&mut self.workloads) {
             let target = &made.service;
             for (who, name) in &made.headless {
                 let endpoint = self.stack.services.get_mut(target).map(|s| s.endpoint());
@@ -164,7 +164,7 @@ impl Importer {
         let rule = format!("{wanted}:{number}{protocol}");
         // Also ports that lead to their own number, which need no rule: a later one would redirect them.
         let place = (target.to_owned(), format!("{wanted}{protocol}"));
-        match self.leads.get(&place) {
+        match self.port_mappings.get(&place) {
             Some(known) if *known != rule => {
                 let text = format!(
                     "port {wanted} is already mapped by another Service, whose mapping is kept: {known}"
@@ -173,7 +173,7 @@ impl Importer {
             }
             Some(_) => {}
             None => {
-                self.leads.insert(place, rule.clone());
+                self.port_mappings.insert(place, rule.clone());
                 match parse::parse_port_spec(&rule) {
                     _ if number == wanted => {}
                     Ok(ports) => service.endpoint().virtual_ports.extend(ports),
@@ -304,7 +304,7 @@ impl Importer {
         spec.mark_handled();
         let is_selected = |m: &ConvertedWorkload| spec.selector.selects(&m.labels);
         let found = self.find_by_labels(&spec.selector.match_labels, is_selected, 1);
-        let made = found.first().and_then(|place| self.made.get(*place));
+        let made = found.first().and_then(|place| self.workloads.get(*place));
         let Some(service) = made.and_then(|made| self.stack.services.get_mut(&made.service)) else {
             let text = "not imported: the selector matches no workload in the file";
             return self.remarks.add(who, text);

@@ -87,26 +87,26 @@ impl Importer {
     /// Converts all mounts of a container.
     pub(super) fn convert_mounts(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         of: &Container,
         spec: &mut ContainerSpec,
     ) -> Result<()> {
         for mount in &of.volume_mounts {
             let name = &*mount.name;
-            if common.volumes.claims.contains(name) {
+            if context.volumes.claims.contains(name) {
                 let owner = VolumeOwner::Template {
-                    set: common.volumes.workload.to_owned(),
+                    set: context.volumes.workload.to_owned(),
                     name: name.to_owned(),
                 };
-                spec.mounts.push(self.mount_claim(common, &owner, mount)?);
+                spec.mounts.push(self.mount_claim(context, &owner, mount)?);
                 continue;
             }
-            match common.volumes.known.get(name) {
-                Some(volume) => self.convert_mount(common, mount, volume, spec)?,
+            match context.volumes.known.get(name) {
+                Some(volume) => self.convert_mount(context, mount, volume, spec)?,
                 None => {
                     let text =
                         format!("the mount of {name} is ignored: the pod has no such volume");
-                    self.remarks.add(common.who, text);
+                    self.remarks.add(context.who, text);
                 }
             }
         }
@@ -153,15 +153,15 @@ impl Importer {
     /// Mounts a claim, or a folder of it.
     fn mount_claim(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         owner: &VolumeOwner,
         mount: &VolumeMount,
     ) -> Result<Mount> {
-        common.allowance.consume(owner.name().len())?;
-        let (space, bindings) = self.namespace_and_claim_bindings(&common.pod.metadata.namespace);
+        context.budget.consume(owner.name().len())?;
+        let (space, bindings) = self.namespace_and_claim_bindings(&context.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
             let why = format!("the claims {}-N belong to other workloads", owner.name());
-            Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")
+            Error::invalid(context.who, why).hint("rename its volumeClaimTemplates")
         })?;
         let is_of_pod = match owner {
             VolumeOwner::Claim(name) => bindings.template_for_claim(name).is_some(),
@@ -180,18 +180,18 @@ impl Importer {
         let volume = self.stack.volumes.entry(key.clone());
         let volume = volume.or_insert_with(|| Mount {
             source: name.into(),
-            volume_labels: fs_group_labels(common),
+            volume_labels: fs_group_labels(context),
             ..Mount::default()
         });
-        if common.volumes.is_global {
+        if context.volumes.is_global {
             let text = "the pods do not share a claim: each node has its own volume, unless another \
                  workload also mounts the claim";
-            self.remarks.add(common.who, text);
+            self.remarks.add(context.who, text);
         } else {
             volume.set_volume_kind(VolumeKind::Single);
         }
         let folder = claim::normalize_sub_path(&mount.sub_path);
-        let separate = if common.volumes.is_mounted_without_sub_path(&mount.name) {
+        let separate = if context.volumes.is_mounted_without_sub_path(&mount.name) {
             ""
         } else {
             &folder
@@ -221,12 +221,12 @@ impl Importer {
 
     fn convert_mount(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &TrackedField<Volume>,
         spec: &mut ContainerSpec,
     ) -> Result<()> {
-        let who = common.who;
+        let who = context.who;
         // Each task has a volume of its own, which is removed with it. All containers may write there,
         // whatever their users are.
         let of_task = |key: &str| {
@@ -237,16 +237,14 @@ impl Importer {
                 ..Mount::default()
             }
         };
-        let name = format!("{}-{}", common.volumes.workload, mount.name);
+        let name = format!("{}-{}", context.volumes.workload, mount.name);
         let made = if let Some(claim) = &volume.persistent_volume_claim {
             let owner = VolumeOwner::Claim(claim.claim_name.to_string());
-            let mut made = self.mount_claim(common, &owner, mount)?;
+            let mut made = self.mount_claim(context, &owner, mount)?;
             made.read_only |= *claim.read_only;
             made
         } else if let Some(nfs) = &volume.nfs {
-            common
-                .allowance
-                .consume(nfs.server.len() + nfs.path.len())?;
+            context.budget.consume(nfs.server.len() + nfs.path.len())?;
             let mode = if *nfs.read_only { "ro" } else { "rw" };
             let path = join_path(&nfs.path, mount_sub_path(mount));
             let options = [
@@ -264,7 +262,7 @@ impl Importer {
             self.stack.volumes.entry(key.clone()).or_insert(volume);
             new_mount(MountType::Volume, key, mount)
         } else if let Some(path) = &volume.host_path {
-            common.allowance.consume(path.path.len())?;
+            context.budget.consume(path.path.len())?;
             let source = join_path(&path.path, mount_sub_path(mount));
             let mut made = new_mount(MountType::Bind, source, mount);
             made.create_mountpoint = *path.kind == *"DirectoryOrCreate";
@@ -276,8 +274,8 @@ impl Importer {
             .into();
             made
         } else if let Some(empty) = &volume.empty_dir {
-            let is_met = common.volumes.is_shared(mount);
-            if *empty.medium == *"Memory" && !is_met {
+            let is_shared = context.volumes.is_shared(mount);
+            if *empty.medium == *"Memory" && !is_shared {
                 let mut made = new_mount(MountType::Tmpfs, String::new(), mount);
                 let size = units::parse_quantity(&empty.size_limit);
                 made.tmpfs_size_bytes = size.map(units::to_bytes).unwrap_or_default();
@@ -291,7 +289,7 @@ impl Importer {
                     self.remarks.add(who, text);
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
-                let (own, subpath) = if common.volumes.is_mounted_without_sub_path(&mount.name) {
+                let (own, subpath) = if context.volumes.is_mounted_without_sub_path(&mount.name) {
                     ("", mount_sub_path(mount))
                 } else {
                     (mount_sub_path(mount), "")
@@ -301,7 +299,7 @@ impl Importer {
                 let key = self.volume_key(&format!("scratch_{name}-{own}"), identity);
                 // A write through Kubernetes' API may change one of the containers that share it and
                 // leave the others, so this name has to stay the same in all versions.
-                let volume = if is_met {
+                let volume = if is_shared {
                     of_task(&units::sanitize_name(&format!("{name}-{own}")))
                 } else {
                     of_task(&key)
@@ -314,7 +312,7 @@ impl Importer {
                 made
             }
         } else {
-            return self.mount_files(common, mount, volume, spec);
+            return self.mount_files(context, mount, volume, spec);
         };
         spec.mounts.push(made);
         Ok(())
@@ -323,7 +321,7 @@ impl Importer {
     /// Mounts ConfigMaps and Secrets, as one file per key.
     fn mount_files(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &TrackedField<Volume>,
         spec: &mut ContainerSpec,
@@ -350,31 +348,31 @@ impl Importer {
                  can be mounted",
                 mount.name
             );
-            self.remarks.add(common.who, text);
+            self.remarks.add(context.who, text);
         }
-        common.allowance.consume(sources.len())?;
+        context.budget.consume(sources.len())?;
         for (kind, projection, mode) in sources {
-            self.mount_projection(common, mount, kind, projection, mode, spec)?;
+            self.mount_projection(context, mount, kind, projection, mode, spec)?;
         }
         Ok(())
     }
 
     fn mount_projection(
         &mut self,
-        common: &PodContext<'_>,
+        context: &PodContext<'_>,
         mount: &VolumeMount,
         kind: DataObjectKind,
         of: &Projection,
         mode: Option<u32>,
         spec: &mut ContainerSpec,
     ) -> Result<()> {
-        let who = common.who;
+        let who = context.who;
         let name = if of.secret_name.is_empty() {
             &of.name
         } else {
             &of.secret_name
         };
-        let Some(contents) = self.shelf.get(kind, name) else {
+        let Some(contents) = self.data_objects.get(kind, name) else {
             if !*of.optional {
                 let text = format!(
                     "{} {name} is not in the file: its files at {} are missing",
@@ -389,7 +387,7 @@ impl Importer {
             0 => contents.len(),
             listed => listed,
         };
-        common.allowance.consume(count)?;
+        context.budget.consume(count)?;
         let whole = |key: &String| Item {
             key: key.clone().into(),
             path: key.clone().into(),
@@ -415,7 +413,7 @@ impl Importer {
                 continue;
             };
             let length = target.len() + data.len() / MOUNTED_PER_BYTE;
-            common.allowance.consume(length)?;
+            context.budget.consume(length)?;
             let source = self.add_config_or_secret(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
             let reference = FileReference {
@@ -470,8 +468,8 @@ impl Importer {
 }
 
 /// Returns the labels that let the pod's group write to a volume that lasts; none without a group.
-fn fs_group_labels(common: &PodContext<'_>) -> BTreeMap<String, String> {
-    let group = *common.pod.spec.security_context.fs_group;
+fn fs_group_labels(context: &PodContext<'_>) -> BTreeMap<String, String> {
+    let group = *context.pod.spec.security_context.fs_group;
     let label = group.map(|group| (ACCESS_LABEL.to_owned(), format!("2775:{group}")));
     label.into_iter().collect()
 }

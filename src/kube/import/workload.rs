@@ -63,7 +63,7 @@ impl Importer {
         let ports = first
             .chain(&template.spec.init_containers)
             .chain(containers.skip(1));
-        self.made.push(ConvertedWorkload {
+        self.workloads.push(ConvertedWorkload {
             who: who.to_owned(),
             kind: kind.to_owned(),
             name,

@@ -23,7 +23,7 @@ pub(super) use volumes::VolumeIndex;
 
 /// Kind of claims.
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
-/// Kind of the kept objects, named `SET/TEMPLATE`, that the claims of a StatefulSet are derived from.
+/// Kind of the stored objects, named `SET/TEMPLATE`, that the claims of a StatefulSet are derived from.
 pub(super) const TEMPLATE: &str = "PersistentVolumeClaimTemplate";
 
 /// An entry of `volumeClaimTemplates`.
@@ -45,7 +45,7 @@ pub(super) struct NamespaceClaims<'a> {
     pub bindings: ClaimBindings,
     pub templates: BTreeMap<VolumeOwner, ClaimTemplate<'a>>,
     /// Claims and templates that are stored.
-    pub kept: BTreeMap<VolumeOwner, &'a StoredObject>,
+    pub stored: BTreeMap<VolumeOwner, &'a StoredObject>,
     /// A workload that mounts it, by source.
     mounted: BTreeMap<&'a str, &'a str>,
 }
@@ -58,7 +58,7 @@ impl<'a> NamespaceClaims<'a> {
             volumes: &state.volumes,
             bindings: ClaimBindings::new(space),
             templates: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            stored: BTreeMap::new(),
             mounted: BTreeMap::new(),
         };
         let services = state.services.iter().filter(|service| {
@@ -72,12 +72,12 @@ impl<'a> NamespaceClaims<'a> {
         }
         let is_own =
             |kept: &&StoredObject| str_at(&kept.record.object, "/metadata/namespace") == space;
-        for kept in state.kept.iter().filter(is_own) {
+        for kept in state.stored.iter().filter(is_own) {
             claims.add_stored_claim(kept);
         }
         // Earlier versions stored no volume with a claim.
         let owners = claims.bindings.iter().map(|(owner, _)| owner);
-        let owners: Vec<VolumeOwner> = owners.chain(claims.kept.keys()).cloned().collect();
+        let owners: Vec<VolumeOwner> = owners.chain(claims.stored.keys()).cloned().collect();
         for owner in owners {
             if !claims.bindings.recorded_sources(&owner).contains_key("") {
                 let source = owner.legacy_volume_name(space, "");
@@ -149,7 +149,7 @@ impl<'a> NamespaceClaims<'a> {
                     replicas: None,
                 });
         }
-        self.kept.insert(owner, kept);
+        self.stored.insert(owner, kept);
     }
 
     /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
@@ -225,7 +225,7 @@ impl<'a> NamespaceClaims<'a> {
     /// Returns the source that an earlier version gave a folder, if it has data and is not recorded
     /// because its workload was removed.
     fn find_orphaned_legacy_volume(&self, owner: &VolumeOwner, folder: &str) -> Option<String> {
-        let stored = self.kept.get(owner).map(|kept| &kept.record.volumes);
+        let stored = self.stored.get(owner).map(|kept| &kept.record.volumes);
         let is_derived =
             matches!(owner, VolumeOwner::Claim(n) if self.bindings.template_for_claim(n).is_some());
         if is_derived

@@ -71,7 +71,7 @@ async fn accept_streams(session: &mut Session, count: usize) -> Result<BTreeMap<
 
 /// Carries all directions until the command ends. Returns its exit code.
 async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>) -> Result<i32> {
-    let (speaker, listener) = (line.to, line.from);
+    let (sender, receiver) = (line.to, line.from);
     let (mut outputs, mut inputs) = (BTreeMap::new(), BTreeMap::new());
     for (kind, Stream { from, to, .. }) in all {
         outputs.insert(kind.as_str(), &*to);
@@ -79,23 +79,23 @@ async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>
     }
     let (stdin, sizes) = (inputs.remove("stdin"), inputs.remove("resize"));
     let input = async {
-        tokio::join!(relay_stdin(&speaker, stdin), relay_resizes(&speaker, sizes));
+        tokio::join!(relay_stdin(&sender, stdin), relay_resizes(&sender, sizes));
         // Stays pending, because the command may go on without input.
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        code = relay_output(listener, outputs.get("stdout"), outputs.get("stderr")) => code,
+        code = relay_output(receiver, outputs.get("stdout"), outputs.get("stderr")) => code,
         () = input => Err(Error::internal("forwarding input to the container ended unexpectedly")),
     }
 }
 
 async fn relay_output(
-    mut listener: ContainerReceiver,
+    mut receiver: ContainerReceiver,
     stdout: Option<&&StreamSender>,
     stderr: Option<&&StreamSender>,
 ) -> Result<i32> {
     loop {
-        match listener.next().await? {
+        match receiver.next().await? {
             ContainerMessage::Data(data) => {
                 if let Some(to) = if data.stderr { stderr } else { stdout } {
                     to.send(&data.data).await?;
@@ -106,21 +106,21 @@ async fn relay_output(
     }
 }
 
-async fn relay_stdin(speaker: &ContainerSender, stdin: Option<&mut StreamReceiver>) {
+async fn relay_stdin(sender: &ContainerSender, stdin: Option<&mut StreamReceiver>) {
     let Some(stdin) = stdin else {
         return;
     };
     while let Some(piece) = stdin.next().await {
         // The command has ended, and its exit code follows.
-        if speaker.send_data(piece).await.is_err() {
+        if sender.send_data(piece).await.is_err() {
             return;
         }
     }
-    let _ = speaker.close_input().await;
+    let _ = sender.close_input().await;
 }
 
 /// Passes on the terminal's sizes, each of them a line of JSON.
-async fn relay_resizes(speaker: &ContainerSender, sizes: Option<&mut StreamReceiver>) {
+async fn relay_resizes(sender: &ContainerSender, sizes: Option<&mut StreamReceiver>) {
     let Some(sizes) = sizes else {
         return;
     };
@@ -130,7 +130,7 @@ async fn relay_resizes(speaker: &ContainerSender, sizes: Option<&mut StreamRecei
             match byte {
                 b'\n' => {
                     if let Some(size) = parse_terminal_size(&line) {
-                        let _ = speaker.resize_terminal(size).await;
+                        let _ = sender.resize_terminal(size).await;
                     }
                     line.clear();
                 }

@@ -21,7 +21,7 @@ const NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Returns the wanted claims.
 pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec<Value> {
-    let stored = state.kept.iter();
+    let stored = state.stored.iter();
     let stored = stored.map(|kept| str_at(&kept.record.object, "/metadata/namespace"));
     let services = state.services.iter();
     let running = services.map(|service| names::namespaced_name(service).0);
@@ -31,7 +31,7 @@ pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec
     for space in spaces {
         let claims = NamespaceClaims::from_state(state, space);
         let mut own = Vec::new();
-        for (owner, stored) in &claims.kept {
+        for (owner, stored) in &claims.stored {
             if matches!(owner, VolumeOwner::Claim(name) if wanted.includes(space, name)) {
                 own.push(stored::render_stored_object(stored));
             }
@@ -42,7 +42,9 @@ pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec
             let names = names.map(|ordinal| format!("{}-{ordinal}", owner.name()));
             let names = names.filter(|name| {
                 wanted.includes(space, name)
-                    && !claims.kept.contains_key(&VolumeOwner::Claim(name.clone()))
+                    && !claims
+                        .stored
+                        .contains_key(&VolumeOwner::Claim(name.clone()))
                     && template_of(name) == Some(owner)
                     && !is_claim_terminating(&claims, name)
             });

@@ -106,8 +106,8 @@ fn container_id(container: Option<&ContainerStatus>) -> Option<String> {
     (!id.is_empty()).then(|| format!("docker://{id}"))
 }
 
-/// Returns the state of a further container. `goes_on`: it starts again after a failure.
-fn secondary_container_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
+/// Returns the state of a further container. `will_restart`: it starts again after a failure.
+fn secondary_container_state(own: Option<&CompanionStatus>, will_restart: bool) -> Value {
     let Some(own) = own else {
         return json!({"waiting": {"reason": "PodInitializing"}});
     };
@@ -119,7 +119,7 @@ fn secondary_container_state(own: Option<&CompanionStatus>, goes_on: bool) -> Va
     if state < TaskState::Starting {
         return json!({"waiting": {"reason": "PodInitializing", "message": own.message}});
     }
-    if goes_on && !own.error.is_empty() {
+    if will_restart && !own.error.is_empty() {
         return json!({"waiting": {"reason": "CrashLoopBackOff", "message": own.error}});
     }
     let (code, reason) = exit_code_and_reason(state, own.container.as_ref());

@@ -41,17 +41,17 @@ pub(super) fn visit_pods(
     pods.sort_by(|a, b| (a.1, &a.2, a.0).cmp(&(b.1, &b.2, b.0)));
     // A new task of a StatefulSet's slot has the name of the one that it replaces.
     pods.dedup_by(|older, newest| (older.0, &older.2) == (newest.0, &newest.2));
-    let makers = workloads.iter().map(|workload| PodBuilder {
+    let builders = workloads.iter().map(|workload| PodBuilder {
         workload,
         state,
         detail: wanted.detail,
         templates: BTreeMap::new(),
         failures: SlotFailures::from_tasks(workload.tasks(state)),
     });
-    let mut makers: Vec<PodBuilder<'_>> = makers.collect();
+    let mut builders: Vec<PodBuilder<'_>> = builders.collect();
     for (index, _, name, task) in pods {
-        if let Some(maker) = makers.get_mut(index)
-            && take(maker.build(task, name)).is_break()
+        if let Some(builder) = builders.get_mut(index)
+            && take(builder.build(task, name)).is_break()
         {
             return;
         }
@@ -125,7 +125,7 @@ impl PodBuilder<'_> {
         let service = workload.service;
         let mut part = |pointer| template.pointer_mut(pointer).map(Value::take);
         let mut labels = part("/metadata/labels").unwrap_or_default();
-        let notes = part("/metadata/annotations").unwrap_or_default();
+        let annotations = part("/metadata/annotations").unwrap_or_default();
         let job = match workload.kind {
             "Job" => Some(workload.name.to_owned()),
             "CronJob" => Some(run::job_name(workload, task.job_iteration)),
@@ -174,7 +174,7 @@ impl PodBuilder<'_> {
             ("creationTimestamp", format_time(task.meta().created_at_ns)),
             ("deletionTimestamp", json!(going)),
             ("labels", labels),
-            ("annotations", notes),
+            ("annotations", annotations),
             ("ownerReferences", owner),
         ]);
         // The macro would copy the parts, and there are thousands of pods.

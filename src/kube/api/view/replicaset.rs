@@ -44,7 +44,7 @@ fn to_replica_set(workload: &Workload<'_>, state: &SwarmObjects, revision: &Revi
     let all = workload.tasks(state).iter();
     let tasks = all.filter(|task| task.template_version == version);
     let counts = TaskCounts::from_tasks(tasks.clone(), version);
-    let proven = rollout::count_stable_tasks(workload, state, tasks);
+    let stable = rollout::count_stable_tasks(workload, state, tasks);
     let (wanted, watched) = if version == service.template_version {
         let watched = rollout::count_tasks_in_monitor_period(workload, state);
         (service.replicas(), watched)
@@ -87,7 +87,7 @@ fn to_replica_set(workload: &Workload<'_>, state: &SwarmObjects, revision: &Revi
             "replicas": counts.live,
             "fullyLabeledReplicas": counts.live,
             "readyReplicas": counts.ready,
-            "availableReplicas": proven.saturating_sub(watched),
+            "availableReplicas": stable.saturating_sub(watched),
         },
     })
 }

@@ -71,7 +71,7 @@ pub(super) fn list_services(state: &SwarmObjects, space: &str) -> Vec<Value> {
     let mut served = BTreeSet::new();
     // Namespaces and selectors whose workloads are among them already.
     let mut known = BTreeSet::new();
-    for kept in &state.kept {
+    for kept in &state.stored {
         let mut object = render_stored_object(kept);
         let own = str_at(&object, "/metadata/namespace").to_owned();
         if !space.is_empty() && own != space {

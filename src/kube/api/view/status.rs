@@ -22,8 +22,8 @@ pub(super) fn workload_status(workload: &Workload<'_>, state: &SwarmObjects) -> 
     }
     let mut counts = TaskCounts::from_tasks(tasks.iter(), service.template_version);
     let watched = rollout::count_tasks_in_monitor_period(workload, state);
-    let proven = rollout::count_stable_tasks(workload, state, tasks.iter());
-    counts.available = proven.saturating_sub(watched);
+    let stable = rollout::count_stable_tasks(workload, state, tasks.iter());
+    counts.available = stable.saturating_sub(watched);
     if workload.kind == "StatefulSet" {
         // Clients do not ask how many of its pods are available.
         counts.updated = counts.updated.saturating_sub(watched);

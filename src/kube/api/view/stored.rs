@@ -17,7 +17,7 @@ use crate::str_at;
 /// Account that each namespace has from the beginning.
 const ACCOUNT: &str = "default";
 
-/// Returns a kept object with its metadata.
+/// Returns a stored object with its metadata.
 pub(super) fn render_stored_object(kept: &StoredObject) -> Value {
     let mut object = kept.record.object.clone();
     let version = kept.meta.version.max(kept.meta.status_version);
@@ -29,9 +29,9 @@ pub(super) fn render_stored_object(kept: &StoredObject) -> Value {
     object
 }
 
-/// Returns the kept objects of a kind.
+/// Returns the stored objects of a kind.
 pub(super) fn list_stored_objects(kind: &str, state: &SwarmObjects, space: &str) -> Vec<Value> {
-    let of_kind = state.kept.iter().filter(|kept| {
+    let of_kind = state.stored.iter().filter(|kept| {
         let object = &kept.record.object;
         let own = str_at(object, "/metadata/namespace");
         str_at(object, "/kind") == kind && (space.is_empty() || own == space)
@@ -84,7 +84,7 @@ pub(super) fn list_namespaces(state: &SwarmObjects) -> Vec<Value> {
     all.entry(names::DEFAULT.to_owned())
         .or_insert_with(|| namespace_object(names::DEFAULT, 0, state.version));
     let is_space = |kept: &&StoredObject| str_at(&kept.record.object, "/kind") == "Namespace";
-    for kept in state.kept.iter().filter(is_space) {
+    for kept in state.stored.iter().filter(is_space) {
         let name = str_at(&kept.record.object, "/metadata/name").to_owned();
         all.insert(name, render_stored_object(kept));
     }

@@ -331,7 +331,7 @@ fn service_has_its_workload_address_and_ports() {
             {"port": 80, "targetPort": "http"},
         ]},
     });
-    state.kept = vec![StoredObject {
+    state.stored = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
         record: ObjectRecord {
             object,

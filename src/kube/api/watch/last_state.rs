@@ -15,13 +15,13 @@ const BYTES_MAX: usize = 2 << 20;
 /// Maximum objects that are tried in vain: to know its size, each has to be written as text.
 const MISSES_MAX: usize = 16;
 
-/// Kept objects.
+/// Stored objects.
 #[derive(Debug)]
 pub(super) struct LastKnownObjects {
     /// By namespace and name.
     objects: BTreeMap<(String, String), LastKnownObject>,
     /// Their part of the memory that all watches share.
-    room: Reservation,
+    reservation: Reservation,
 }
 
 #[derive(Debug)]
@@ -32,11 +32,11 @@ struct LastKnownObject {
 }
 
 impl LastKnownObjects {
-    /// Creates it for objects that fit this part of a room.
-    pub fn new(room: Reservation) -> Self {
+    /// Creates it for objects that fit in this reservation.
+    pub fn new(reservation: Reservation) -> Self {
         Self {
             objects: BTreeMap::new(),
-            room,
+            reservation,
         }
     }
 
@@ -48,7 +48,7 @@ impl LastKnownObjects {
 
     /// Keeps as many of the present objects as there is room for.
     pub fn update(&mut self, items: &[Value], now: &ListSnapshot) {
-        let most = self.room.resize_up_to(BYTES_MAX);
+        let most = self.reservation.resize_up_to(BYTES_MAX);
         let mut left = most;
         let mut before = std::mem::take(&mut self.objects);
         let mut misses = 0;
@@ -72,7 +72,7 @@ impl LastKnownObjects {
                 misses += 1;
             }
         }
-        self.room.resize_up_to(most - left);
+        self.reservation.resize_up_to(most - left);
     }
 }
 

@@ -25,15 +25,15 @@ use crate::str_at;
 /// Field of a StatefulSet that says when its claims are deleted.
 const RETENTION: &str = "/spec/persistentVolumeClaimRetentionPolicy";
 /// Maximum wait for other requests that bind claims.
-const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until no other request of this host chooses volumes: helm writes objects side by side, and two
 /// of them must not take the same name.
 async fn lock_claim_bindings() -> Result<MutexGuard<'static, ()>> {
-    static TURN: Mutex<()> = Mutex::const_new(());
-    let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
+    static LOCK: Mutex<()> = Mutex::const_new(());
+    let guard = timeout(LOCK_TIMEOUT, LOCK.lock()).await;
     let why = "timed out waiting for other claims to be bound";
-    turn.map_err(|_| Error::new(Code::Exhausted, why).hint("try again"))
+    guard.map_err(|_| Error::new(Code::Exhausted, why).hint("try again"))
 }
 
 fn claim_owners(workload: &Value) -> BTreeSet<VolumeOwner> {
@@ -48,8 +48,8 @@ pub(super) async fn create_claim(
     record: &mut ObjectRecord,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = lock_claim_bindings().await?;
+    let (space, name) = (&draft.target.space, &draft.target.name);
+    let _guard = lock_claim_bindings().await?;
     let state = SwarmObjects::read(client, CLAIM, space, name).await?;
     let mut claims = NamespaceClaims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.clone());
@@ -63,7 +63,7 @@ pub(super) async fn create_claim(
              is deleted once they terminate"
         ));
     }
-    if !draft.is_dry {
+    if !draft.is_dry_run {
         stored::save_object(client, record, None).await?;
     }
     Ok(())
@@ -83,8 +83,8 @@ pub(super) async fn bind_mounts(
     if all.is_empty() {
         return Ok(Vec::new());
     }
-    let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = lock_claim_bindings().await?;
+    let (space, name) = (&draft.target.space, &draft.target.name);
+    let _guard = lock_claim_bindings().await?;
     let state = SwarmObjects::read(client, CLAIM, space, name).await?;
     let mut claims = NamespaceClaims::from_state(&state, space);
     let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
@@ -95,7 +95,7 @@ pub(super) async fn bind_mounts(
              claims of removed pods are kept until you run kubectl delete pvc"
         ));
     }
-    if !draft.is_dry {
+    if !draft.is_dry_run {
         for owner in &all {
             let template = claims::stored_claim_template(space, object, owner);
             store_bindings(client, &claims, owner, template).await?;
@@ -113,7 +113,7 @@ async fn store_bindings(
     template: Option<Value>,
 ) -> Result<()> {
     let mut volumes = claims.bindings.recorded_sources(owner);
-    let stored = claims.kept.get(owner).copied();
+    let stored = claims.stored.get(owner).copied();
     let VolumeOwner::Claim(name) = owner else {
         let present = || Some(claims.templates.get(owner)?.object.clone());
         let Some(object) = template.or_else(present).filter(|_| !volumes.is_empty()) else {
@@ -196,7 +196,7 @@ pub(super) async fn delete_claim(
     for volume in claims.volumes_for_claim(name) {
         discard_unshared_volume(client, &claims, &owner, &volume, warnings).await?;
     }
-    if let Some(stored) = claims.kept.get(&owner) {
+    if let Some(stored) = claims.stored.get(&owner) {
         stored::remove_object(client, stored).await?;
     }
     warnings.extend(claims.find_workload_using_claim(name).map(|workload| {
@@ -245,7 +245,7 @@ async fn remove_unused_template(
     let found = claims.templates.get(template);
     let is_used = found.is_some_and(|own| own.replicas.is_some())
         || !claims.template_ordinals(template).is_empty();
-    match claims.kept.get(template) {
+    match claims.stored.get(template) {
         Some(stored) if !is_used => match stored::remove_object(client, stored).await {
             // Its last claims were deleted side by side.
             Err(error) if error.code() == Code::NotFound => Ok(()),

@@ -28,7 +28,7 @@ use crate::{str_at, strict};
 pub(super) async fn handle_delete(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     warnings: &mut Vec<String>,
 ) -> ApiResult {
     let options = call.body_object()?;
@@ -39,9 +39,9 @@ pub(super) async fn handle_delete(
             ))
         })?;
     }
-    let now = find_existing_object(router, about).await?;
-    let now = now.ok_or_else(|| about.not_found_error())?;
-    check_preconditions(about, &options, &now)?;
+    let now = find_existing_object(router, target).await?;
+    let now = now.ok_or_else(|| target.not_found_error())?;
+    check_preconditions(target, &options, &now)?;
     let mut uid = str_at(&now.shown, "/metadata/uid");
     let policies = [
         str_at(&options, "/propagationPolicy"),
@@ -49,26 +49,26 @@ pub(super) async fn handle_delete(
     ];
     if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
         let why = "a workload's tasks cannot be orphaned: they are always deleted with it";
-        return Err(about.invalid_field_error("propagationPolicy", why));
+        return Err(target.invalid_field_error("propagationPolicy", why));
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
     check_option_values("propagationPolicy", given, &known)?;
-    let is_dry = call.is_dry_run_in_query_or_body(&options)?;
-    let fail = |error: Error| to_object_api_error(error, about);
+    let is_dry_run = call.is_dry_run_in_query_or_body(&options)?;
+    let fail = |error: Error| to_object_api_error(error, target);
     let client = router.client();
-    match (about.kind.kind, &now.source) {
-        _ if is_dry => {}
-        ("Namespace", _) if about.name == names::DEFAULT => {
+    match (target.kind.kind, &now.source) {
+        _ if is_dry_run => {}
+        ("Namespace", _) if target.name == names::DEFAULT => {
             let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
             return Err(StatusError::new(403, "Forbidden", message));
         }
         ("Namespace", _) => {
-            let deleted = Box::pin(delete_namespace(client, &about.name, warnings));
+            let deleted = Box::pin(delete_namespace(client, &target.name, warnings));
             deleted.await.map_err(fail)?;
         }
         (CLAIM, source) => {
-            let (space, name) = (&about.space, &about.name);
+            let (space, name) = (&target.space, &target.name);
             let deleted = Box::pin(claim::delete_claim(client, space, name, warnings));
             deleted.await.map_err(fail)?;
             if matches!(source, BackingObject::Derived) {
@@ -82,15 +82,15 @@ pub(super) async fn handle_delete(
             let removed = Box::pin(claim::remove_workload(client, &workload, removal, warnings));
             removed.await.map_err(fail)?;
         }
-        (_, BackingObject::Kept(object)) => {
+        (_, BackingObject::Stored(object)) => {
             let old = Some(&object.record.object);
-            related::update_affected_services(client, &about.space, old, None, false, warnings)
+            related::update_affected_services(client, &target.space, old, None, false, warnings)
                 .await
                 .map_err(fail)?;
             stored::remove_object(client, object).await.map_err(fail)?;
         }
         ("Service", BackingObject::Derived) => {
-            unpublish_ports(client, about).await.map_err(fail)?
+            unpublish_ports(client, target).await.map_err(fail)?
         }
         ("Pod", BackingObject::Derived) => {
             warnings.extend(grace_period_warning(&options));
@@ -100,7 +100,7 @@ pub(super) async fn handle_delete(
         }
         // Kubernetes makes it again at once, with another uid: clients wait until this one is gone.
         ("ServiceAccount", BackingObject::Derived) => uid = "",
-        _ => return Err(managed_object_error(about)),
+        _ => return Err(managed_object_error(target)),
     }
     let status = json!({
         "kind": "Status",
@@ -108,9 +108,9 @@ pub(super) async fn handle_delete(
         "metadata": {},
         "status": "Success",
         "details": {
-            "name": about.name,
-            "group": about.kind.group,
-            "kind": about.kind.plural,
+            "name": target.name,
+            "group": target.kind.group,
+            "kind": target.kind.plural,
             "uid": uid,
         },
     });
@@ -119,13 +119,13 @@ pub(super) async fn handle_delete(
 
 /// Refuses to delete an object that is not the one that the client has seen.
 fn check_preconditions(
-    about: &RequestTarget,
+    target: &RequestTarget,
     options: &Value,
     now: &ExistingObject,
 ) -> Result<(), StatusError> {
     let refused = |what: &str, wanted: &str, found: &str| {
         let why = format!("{what} in precondition: {wanted}, {what} in object meta: {found}");
-        StatusError::precondition_failed(about.kind, &about.name, &why)
+        StatusError::precondition_failed(target.kind, &target.name, &why)
     };
     let wanted = |name: &str| str_at(options, &format!("/preconditions/{name}"));
     let found = |name: &str| str_at(&now.shown, &format!("/metadata/{name}"));
@@ -138,7 +138,7 @@ fn check_preconditions(
         0 => found("resourceVersion").parse().unwrap_or_default(),
         newest => newest,
     };
-    if is_version_outdated(about, version, newest)? {
+    if is_version_outdated(target, version, newest)? {
         let found = found("resourceVersion");
         return Err(refused("ResourceVersion", version, found));
     }
@@ -165,8 +165,8 @@ async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
 }
 
 /// Withdraws the published ports that are shown as a Service.
-async fn unpublish_ports(client: &Arc<Client>, about: &RequestTarget) -> Result<()> {
-    let name = names::service_name(&about.space, &about.name);
+async fn unpublish_ports(client: &Arc<Client>, target: &RequestTarget) -> Result<()> {
+    let name = names::service_name(&target.space, &target.name);
     let service = client.service(&name).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
     if let Some(EndpointSpec { ports, .. }) = &mut spec.endpoint {

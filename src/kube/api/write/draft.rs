@@ -28,9 +28,9 @@ const NAME_LEN_MAX: usize = 253;
 /// A checked object that is about to be stored.
 #[derive(Debug, Clone)]
 pub(super) struct ValidatedObject {
-    pub about: RequestTarget,
+    pub target: RequestTarget,
     pub record: ObjectRecord,
-    pub is_dry: bool,
+    pub is_dry_run: bool,
 }
 
 /// Returns the name of a new object; generates one if only its beginning is given.
@@ -62,12 +62,12 @@ impl ValidatedObject {
     /// Checks `object`, which replaces the present one `now`.
     pub fn new(
         call: &ApiRequest,
-        about: &RequestTarget,
+        target: &RequestTarget,
         mut object: Value,
         now: Option<&ExistingObject>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, StatusError> {
-        let kind = about.kind;
+        let kind = target.kind;
         strip_nulls(&mut object);
         let Value::Object(fields) = &mut object else {
             let message = format!("the body is not a {}", kind.kind);
@@ -103,57 +103,57 @@ impl ValidatedObject {
             _ => warnings.extend(unknown),
         }
         strict::prune_unknown_fields(kind.kind, &mut object);
-        check_name_and_namespace(about, &object)?;
+        check_name_and_namespace(target, &object)?;
         if let Some(now) = now {
-            check_resource_version(about, &object, now)?;
+            check_resource_version(target, &object, now)?;
             strip_server_defaults(&mut object, &now.shown, &now.record.object);
         }
-        check_selector(about, &object, now)?;
-        let metadata = json!({"name": about.name, "namespace": about.space});
+        check_selector(target, &object, now)?;
+        let metadata = json!({"name": target.name, "namespace": target.space});
         crate::patch::json_merge_patch(&mut object, &json!({ "metadata": metadata }));
         if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
             metadata.retain(|name, _| !SET_BY_SERVER.contains(&name.as_str()));
-            if about.space.is_empty() {
+            if target.space.is_empty() {
                 metadata.remove("namespace");
             }
-            if let Some(Value::Object(notes)) = metadata.get_mut("annotations") {
-                notes.remove(REVISION);
+            if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+                annotations.remove(REVISION);
             }
         }
         let applied = now.map(|now| now.record.applied.clone());
         Ok(Self {
-            about: about.clone(),
+            target: target.clone(),
             record: ObjectRecord {
                 object,
                 applied: applied.unwrap_or_default(),
                 ..ObjectRecord::default()
             },
-            is_dry: call.is_dry_run(),
+            is_dry_run: call.is_dry_run(),
         })
     }
 }
 
-fn check_name_and_namespace(about: &RequestTarget, object: &Value) -> Result<(), StatusError> {
+fn check_name_and_namespace(target: &RequestTarget, object: &Value) -> Result<(), StatusError> {
     let (space, name) = object_key(object);
-    if !space.is_empty() && !about.space.is_empty() && space != about.space {
+    if !space.is_empty() && !target.space.is_empty() && space != target.space {
         return Err(StatusError::bad_request(format!(
             "the namespace of the provided object does not match the namespace sent on the \
              request: {space:?} and {:?}",
-            about.space
+            target.space
         )));
     }
-    let invalid = |why: &str| Err(about.invalid_field_error("metadata.name", why));
-    if about.name.is_empty() {
+    let invalid = |why: &str| Err(target.invalid_field_error("metadata.name", why));
+    if target.name.is_empty() {
         return invalid("Required value: name or generateName is required");
     }
-    if !name.is_empty() && name != about.name {
+    if !name.is_empty() && name != target.name {
         return invalid("does not match the name on the URL");
     }
-    let is_sound = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let is_end = |c: char| c.is_ascii_alphanumeric();
-    if about.name.len() > NAME_LEN_MAX
-        || !about.name.chars().all(is_sound)
-        || !(about.name.starts_with(is_end) && about.name.ends_with(is_end))
+    if target.name.len() > NAME_LEN_MAX
+        || !target.name.chars().all(is_valid)
+        || !(target.name.starts_with(is_end) && target.name.ends_with(is_end))
     {
         return invalid(
             "must consist of letters, digits, '-' and '.', and start and end with a letter or \
@@ -165,7 +165,7 @@ fn check_name_and_namespace(about: &RequestTarget, object: &Value) -> Result<(),
 
 /// Refuses a selector that is too large. One that is stored may stay, so that its object can be changed.
 fn check_selector(
-    about: &RequestTarget,
+    target: &RequestTarget,
     object: &Value,
     now: Option<&ExistingObject>,
 ) -> Result<(), StatusError> {
@@ -173,12 +173,12 @@ fn check_selector(
     let before = now.and_then(|now| now.record.object.pointer(FIELD));
     let given = object.pointer(FIELD).filter(|given| before != Some(*given));
     let checked = given.map_or(Ok(()), selector::check_size);
-    checked.map_err(|why| about.invalid_field_error("spec.selector", &why))
+    checked.map_err(|why| target.invalid_field_error("spec.selector", &why))
 }
 
 /// Refuses an object that is based on an older version or that replaced another one.
 fn check_resource_version(
-    about: &RequestTarget,
+    target: &RequestTarget,
     object: &Value,
     now: &ExistingObject,
 ) -> Result<(), StatusError> {
@@ -186,8 +186,8 @@ fn check_resource_version(
     let is_replaced = !uid.is_empty() && uid != str_at(&now.shown, "/metadata/uid");
     let version = str_at(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
-    if is_replaced || is_version_outdated(about, version, now.version)? {
-        return Err(about.conflict_error());
+    if is_replaced || is_version_outdated(target, version, now.version)? {
+        return Err(target.conflict_error());
     }
     Ok(())
 }
@@ -196,7 +196,7 @@ fn check_resource_version(
 /// An empty version stands for any. The status of a workload's tasks does not count as a change of the
 /// workload.
 pub(super) fn is_version_outdated(
-    about: &RequestTarget,
+    target: &RequestTarget,
     version: &str,
     newest: u64,
 ) -> Result<bool, StatusError> {
@@ -205,7 +205,7 @@ pub(super) fn is_version_outdated(
     }
     let version: u64 = version.parse().map_err(|_| {
         let why = format!("Invalid value: {version:?}");
-        about.invalid_field_error("metadata.resourceVersion", &why)
+        target.invalid_field_error("metadata.resourceVersion", &why)
     })?;
     Ok(version < newest)
 }
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_selector_has_a_maximum_size_unless_it_is_stored() {
-        let about = RequestTarget {
+        let target = RequestTarget {
             kind: crate::kinds::find_by_kind("Service").unwrap(),
             space: "default".to_owned(),
             name: "web".to_owned(),
@@ -274,7 +274,7 @@ mod tests {
         };
         let call = ApiRequest::for_create(b"");
         let draft = |object: Value, now: Option<&ExistingObject>| {
-            ValidatedObject::new(&call, &about, object, now, &mut Vec::new())
+            ValidatedObject::new(&call, &target, object, now, &mut Vec::new())
         };
         assert!(draft(service(1_000), None).is_ok());
         assert!(draft(service(1_001), None).is_err());

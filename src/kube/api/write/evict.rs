@@ -20,7 +20,7 @@ use crate::strict;
 pub(super) async fn handle_eviction(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> ApiResult {
     let eviction = call.body_object()?;
     if !eviction.is_null() {
@@ -29,10 +29,10 @@ pub(super) async fn handle_eviction(
         })?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
-    let is_dry = call.is_dry_run_in_query_or_body(options)?;
+    let is_dry_run = call.is_dry_run_in_query_or_body(options)?;
     let mut attempt = 1;
     loop {
-        match drain_node(router, about, is_dry).await {
+        match drain_node(router, target, is_dry_run).await {
             // `kubectl drain` evicts all pods at the same time, and the first one changes their node.
             Err(error) if error.reason == "Conflict" && attempt < ATTEMPTS_MAX => attempt += 1,
             done => break done?,
@@ -45,34 +45,34 @@ pub(super) async fn handle_eviction(
 /// Drains the cordoned node of a pod.
 async fn drain_node(
     router: &Router,
-    about: &RequestTarget,
-    is_dry: bool,
+    target: &RequestTarget,
+    is_dry_run: bool,
 ) -> Result<(), StatusError> {
-    let (client, state) = (router.client(), router.read_state(about).await?);
-    let (_, task) = view::find_pod(&state, about)?;
+    let (client, state) = (router.client(), router.read_state(target).await?);
+    let (_, task) = view::find_pod(&state, target)?;
     if let Some(node) = state.nodes.get(task.node_id.as_str()) {
         match node.availability() {
             // With a dry run, the node has not been cordoned before.
-            _ if is_dry => {}
+            _ if is_dry_run => {}
             Availability::Drain => {}
             Availability::Active => {
                 let why =
                     "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
-                return Err(about.invalid_field_error("", why));
+                return Err(target.invalid_field_error("", why));
             }
             Availability::Pause => {
                 let mut spec = node.spec.clone().unwrap_or_default();
                 spec.set_availability(Availability::Drain);
                 let done = update_node(client, node, spec).await;
-                done.map_err(|e| to_object_api_error(e, about))?;
+                done.map_err(|e| to_object_api_error(e, target))?;
             }
         }
     }
-    if is_dry {
+    if is_dry_run {
         return Ok(());
     }
     let checked = check_volumes_can_move(client, task).await;
-    checked.map_err(|e| to_object_api_error(e, about))
+    checked.map_err(|e| to_object_api_error(e, target))
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would

@@ -33,13 +33,13 @@ const PATCHES: &[&str] = &[
 /// what it reads.
 pub fn fuzz_create(data: &[u8]) {
     let call = ApiRequest::for_create(data);
-    let Some((about, draft)) = validate_create_request(&call) else {
+    let Some((target, draft)) = validate_create_request(&call) else {
         return;
     };
     let Some(state) = state_with_object(&draft) else {
         return;
     };
-    for kind in DERIVED.iter().chain([&about.kind.kind]) {
+    for kind in DERIVED.iter().chain([&target.kind.kind]) {
         let objects = view::list_objects(kind, &state, "");
         table::build_table(kind, &objects, IncludeObject::Object, 0, true);
     }
@@ -48,7 +48,7 @@ pub fn fuzz_create(data: &[u8]) {
     };
     let again = ValidatedObject::new(
         &call,
-        &about,
+        &target,
         now.shown.clone(),
         Some(&now),
         &mut Vec::new(),
@@ -70,7 +70,7 @@ pub fn fuzz_patch(data: &[u8]) {
     let (object, change) = text.split_once("\n---\n").unwrap_or_default();
     let change = ApiRequest::for_create(change.as_bytes()).body_object();
     let call = ApiRequest::for_create(object.as_bytes());
-    let (Ok(change), Some((about, draft))) = (change, validate_create_request(&call)) else {
+    let (Ok(change), Some((target, draft))) = (change, validate_create_request(&call)) else {
         return;
     };
     let now = state_with_object(&draft).and_then(|state| current_object(&draft, &state));
@@ -81,7 +81,7 @@ pub fn fuzz_patch(data: &[u8]) {
     for media in PATCHES {
         let call = ApiRequest::for_patch(media);
         let apply = |now: &ExistingObject| {
-            build_patched_object(&call, &about, &change, Some(now), &mut Vec::new())
+            build_patched_object(&call, &target, &change, Some(now), &mut Vec::new())
         };
         let Ok(draft) = apply(&now) else {
             continue;
@@ -155,19 +155,19 @@ fn validate_create_request(call: &ApiRequest) -> Option<(RequestTarget, Validate
         assert_eq!(unknown, Ok(Vec::new()), "{object} has other fields");
     }
     let kind = kinds::find_by_kind(str_at(&object, "/kind"))?;
-    let about = RequestTarget {
+    let target = RequestTarget {
         kind,
         space: if kind.is_namespaced { DEFAULT } else { "" }.to_owned(),
         name: str_at(&object, "/metadata/name").to_owned(),
     };
-    let draft = ValidatedObject::new(call, &about, object, None, &mut Vec::new()).ok()?;
-    Some((about, draft))
+    let draft = ValidatedObject::new(call, &target, object, None, &mut Vec::new()).ok()?;
+    Some((target, draft))
 }
 
 /// Returns the object as clients see it in a swarm that has only this one.
 fn current_object(draft: &ValidatedObject, state: &SwarmObjects) -> Option<ExistingObject> {
-    let about = &draft.about;
-    let shown = view::find_object(about.kind.kind, state, &about.space, &about.name)?;
+    let target = &draft.target;
+    let shown = view::find_object(target.kind.kind, state, &target.space, &target.name)?;
     let record = state
         .services
         .first()
@@ -188,9 +188,9 @@ fn state_with_object(draft: &ValidatedObject) -> Option<SwarmObjects> {
         version: 1,
         ..Meta::default()
     };
-    let kind = draft.about.kind.kind;
+    let kind = draft.target.kind.kind;
     if !KINDS.contains(&kind) {
-        state.kept.push(StoredObject {
+        state.stored.push(StoredObject {
             meta,
             record: draft.record.clone(),
         });

@@ -41,7 +41,7 @@ const MANAGERS_MAX: usize = 8;
 #[derive(Debug, Clone)]
 enum BackingObject {
     Service(Box<Service>),
-    Kept(Box<StoredObject>),
+    Stored(Box<StoredObject>),
     Node(Box<Node>),
     /// Made up from other objects.
     Derived,
@@ -61,7 +61,7 @@ struct ExistingObject {
 /// Result of a write, for objects that are answered without having been written (dry run).
 enum WriteResult {
     Service(Box<Service>),
-    Kept(Box<StoredObject>),
+    Stored(Box<StoredObject>),
     Written,
 }
 
@@ -69,24 +69,24 @@ enum WriteResult {
 pub(super) async fn handle_write(
     router: &Router,
     call: &ApiRequest,
-    mut about: RequestTarget,
+    mut target: RequestTarget,
     subresource: &str,
 ) -> ApiResult {
     match (&call.method, subresource) {
-        (_, "scale") => return Box::pin(scale::handle_scale(router, call, &about)).await,
+        (_, "scale") => return Box::pin(scale::handle_scale(router, call, &target)).await,
         (&Method::POST, "eviction") => {
-            return Box::pin(evict::handle_eviction(router, call, &about)).await;
+            return Box::pin(evict::handle_eviction(router, call, &target)).await;
         }
         _ => {}
     }
-    let verb = match (&call.method, about.name.is_empty()) {
+    let verb = match (&call.method, target.name.is_empty()) {
         (&Method::POST, true) => "create",
         (&Method::PUT, false) => "update",
         (&Method::PATCH, false) => "patch",
         (&Method::DELETE, false) => "delete",
         _ => "",
     };
-    if !subresource.is_empty() || !about.kind.verbs.contains(&verb) {
+    if !subresource.is_empty() || !target.kind.verbs.contains(&verb) {
         let message = format!("{} {} is not supported by Skep", call.method, call.path);
         return Err(StatusError::method_not_allowed(&message));
     }
@@ -94,46 +94,51 @@ pub(super) async fn handle_write(
     let answer = match verb {
         "create" => {
             let object = call.body_object()?;
-            about.name = draft::given_or_generated_name(&object);
-            let draft = ValidatedObject::new(call, &about, object, None, &mut warnings)?;
-            if find_existing_object(router, &about).await?.is_some() {
-                return Err(StatusError::already_exists(about.kind, &about.name));
+            target.name = draft::given_or_generated_name(&object);
+            let draft = ValidatedObject::new(call, &target, object, None, &mut warnings)?;
+            if find_existing_object(router, &target).await?.is_some() {
+                return Err(StatusError::already_exists(target.kind, &target.name));
             }
-            check_namespace(router, &about).await?;
+            check_namespace(router, &target).await?;
             let changed = store_object(router, &draft, None, &mut warnings).await?;
-            let object = object_after_write(router, call, &about, changed).await?;
+            let object = object_after_write(router, call, &target, changed).await?;
             json_response(201, &object)
         }
         "update" => {
-            let now = find_existing_object(router, &about).await?;
-            let now = now.ok_or_else(|| about.not_found_error())?;
-            let draft =
-                ValidatedObject::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
+            let now = find_existing_object(router, &target).await?;
+            let now = now.ok_or_else(|| target.not_found_error())?;
+            let draft = ValidatedObject::new(
+                call,
+                &target,
+                call.body_object()?,
+                Some(&now),
+                &mut warnings,
+            )?;
             let changed = store_object(router, &draft, Some(&now), &mut warnings).await?;
-            let object = object_after_write(router, call, &about, changed).await?;
+            let object = object_after_write(router, call, &target, changed).await?;
             json_response(200, &object)
         }
-        "patch" => handle_patch(router, call, &about, &mut warnings).await?,
-        _ => Box::pin(delete::handle_delete(router, call, &about, &mut warnings)).await?,
+        "patch" => handle_patch(router, call, &target, &mut warnings).await?,
+        _ => Box::pin(delete::handle_delete(router, call, &target, &mut warnings)).await?,
     };
     Ok(response::add_warnings(answer, &warnings))
 }
 
 /// Refuses a new object in a namespace that does not exist.
-async fn check_namespace(router: &Router, about: &RequestTarget) -> Result<(), StatusError> {
-    if ["", names::DEFAULT].contains(&about.space.as_str()) {
+async fn check_namespace(router: &Router, target: &RequestTarget) -> Result<(), StatusError> {
+    if ["", names::DEFAULT].contains(&target.space.as_str()) {
         return Ok(());
     }
-    let fail = |e| to_object_api_error(e, about);
-    let kept = stored::get_object(router.client(), "Namespace", "", &about.space).await;
+    let fail = |e| to_object_api_error(e, target);
+    let kept = stored::get_object(router.client(), "Namespace", "", &target.space).await;
     if kept.map_err(fail)?.is_some() {
         return Ok(());
     }
-    let state = SwarmObjects::read(router.client(), "Namespace", "", &about.space).await;
+    let state = SwarmObjects::read(router.client(), "Namespace", "", &target.space).await;
     let state = state.map_err(fail)?;
-    let exists = view::find_object("Namespace", &state, "", &about.space).is_some();
+    let exists = view::find_object("Namespace", &state, "", &target.space).is_some();
     match (exists, kinds::find_by_kind("Namespace")) {
-        (false, Some(kind)) => Err(StatusError::not_found(kind, &about.space)),
+        (false, Some(kind)) => Err(StatusError::not_found(kind, &target.space)),
         _ => Ok(()),
     }
 }
@@ -141,10 +146,10 @@ async fn check_namespace(router: &Router, about: &RequestTarget) -> Result<(), S
 /// Reads an object with its source.
 async fn find_existing_object(
     router: &Router,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> Result<Option<ExistingObject>, StatusError> {
-    let RequestTarget { kind, space, name } = about;
-    let state = router.read_state(about).await?;
+    let RequestTarget { kind, space, name } = target;
+    let state = router.read_state(target).await?;
     let Some(object) = view::find_object(kind.kind, &state, space, name) else {
         return Ok(None);
     };
@@ -171,14 +176,14 @@ async fn find_existing_object(
             })
         }
         _ => {
-            let mut kept = state.kept.into_iter();
+            let mut kept = state.stored.into_iter();
             let kept = kept.find(|kept| {
                 let own = &kept.record.object;
                 str_at(own, "/metadata/name") == name && str_at(own, "/metadata/namespace") == space
             });
             kept.map(|kept| {
                 let (version, record) = (kept.meta.version, kept.record.clone());
-                (version, record, BackingObject::Kept(kept.into()))
+                (version, record, BackingObject::Stored(kept.into()))
             })
         }
     };
@@ -200,9 +205,9 @@ async fn store_object(
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, StatusError> {
-    let fail = |error| to_object_api_error(error, &draft.about);
+    let fail = |error| to_object_api_error(error, &draft.target);
     let client = router.client();
-    match (draft.about.kind.kind, now.map(|now| &now.source)) {
+    match (draft.target.kind.kind, now.map(|now| &now.source)) {
         ("Node", Some(BackingObject::Node(node))) => {
             let stored = Box::pin(node::store_node(client, draft, node, warnings));
             stored.await.map_err(fail)
@@ -211,7 +216,7 @@ async fn store_object(
             let service = match source {
                 None => None,
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
-                Some(_) => return Err(managed_object_error(&draft.about)),
+                Some(_) => return Err(managed_object_error(&draft.target)),
             };
             workload::validate_workload(draft)?;
             let stored = Box::pin(workload::store_workload(client, draft, service, warnings));
@@ -219,7 +224,7 @@ async fn store_object(
         }
         (_, source) => {
             let kept = match source {
-                Some(BackingObject::Kept(kept)) => Some(kept.as_ref()),
+                Some(BackingObject::Stored(kept)) => Some(kept.as_ref()),
                 _ => None,
             };
             Box::pin(related::store_related_object(router, draft, kept, warnings)).await
@@ -227,20 +232,20 @@ async fn store_object(
     }
 }
 
-fn managed_object_error(about: &RequestTarget) -> StatusError {
+fn managed_object_error(target: &RequestTarget) -> StatusError {
     let why = "this object is managed by a workload: change the workload instead";
-    about.invalid_field_error("", why)
+    target.invalid_field_error("", why)
 }
 
 /// Returns the object as it is after a write, or as it would be after a dry run.
 async fn object_after_write(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     changed: WriteResult,
 ) -> Result<Value, StatusError> {
-    let RequestTarget { kind, space, name } = about;
-    let mut state = router.read_state(about).await?;
+    let RequestTarget { kind, space, name } = target;
+    let mut state = router.read_state(target).await?;
     match changed {
         WriteResult::Written => {}
         WriteResult::Service(service) => {
@@ -248,14 +253,14 @@ async fn object_after_write(
             state.services.retain(|other| other.name() != name);
             state.services.push(*service);
         }
-        WriteResult::Kept(kept) => {
+        WriteResult::Stored(kept) => {
             let key = |kept: &StoredObject| object_key(&kept.record.object);
-            state.kept.retain(|other| key(other) != key(&kept));
-            state.kept.push(*kept);
+            state.stored.retain(|other| key(other) != key(&kept));
+            state.stored.push(*kept);
         }
     }
     let found = view::find_object(kind.kind, &state, space, name);
-    let mut object = found.ok_or_else(|| about.not_found_error())?;
+    let mut object = found.ok_or_else(|| target.not_found_error())?;
     ports::add_image_ports(router, call, &mut object).await;
     Ok(object)
 }
@@ -263,22 +268,22 @@ async fn object_after_write(
 async fn handle_patch(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     warnings: &mut Vec<String>,
 ) -> ApiResult {
     let change = call.body_object()?;
     let is_apply = call.media_type() == "application/apply-patch+yaml";
     let mut attempt = 1;
     loop {
-        let now = find_existing_object(router, about).await?;
+        let now = find_existing_object(router, target).await?;
         if now.is_none() {
             if !is_apply {
-                return Err(about.not_found_error());
+                return Err(target.not_found_error());
             }
-            check_namespace(router, about).await?;
+            check_namespace(router, target).await?;
         }
         let mut pending = Vec::new();
-        let draft = build_patched_object(call, about, &change, now.as_ref(), &mut pending)?;
+        let draft = build_patched_object(call, target, &change, now.as_ref(), &mut pending)?;
         match store_object(router, &draft, now.as_ref(), &mut pending).await {
             // Without a version of its own, the patch holds for the newer object as well.
             Err(error)
@@ -292,7 +297,7 @@ async fn handle_patch(
             Ok(changed) => {
                 warnings.append(&mut pending);
                 let status = if now.is_some() { 200 } else { 201 };
-                let object = object_after_write(router, call, about, changed).await?;
+                let object = object_after_write(router, call, target, changed).await?;
                 return Ok(json_response(status, &object));
             }
         }
@@ -302,12 +307,12 @@ async fn handle_patch(
 /// Applies the patch to the present object.
 fn build_patched_object(
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
     change: &Value,
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<ValidatedObject, StatusError> {
-    let kind = about.kind.kind;
+    let kind = target.kind.kind;
     // The object as it was written, with the metadata that clients see.
     let mut object = now.map_or_else(|| json!({}), |now| now.record.object.clone());
     if let Some(now) = now {
@@ -328,7 +333,7 @@ fn build_patched_object(
             }
             // Unlike the others, it may be sound and not fit the object.
             let done = patch::json_patch(&mut object, change);
-            done.map_err(|refused| about.invalid_field_error("", &refused.to_string()))?;
+            done.map_err(|refused| target.invalid_field_error("", &refused.to_string()))?;
             Ok(())
         }
         "application/strategic-merge-patch+json" => {
@@ -358,7 +363,7 @@ fn build_patched_object(
         }
     };
     done.map_err(|refused| StatusError::bad_request(refused.to_string()))?;
-    let mut draft = ValidatedObject::new(call, about, object, now, warnings)?;
+    let mut draft = ValidatedObject::new(call, target, object, now, warnings)?;
     draft.record.applied = applied;
     Ok(draft)
 }

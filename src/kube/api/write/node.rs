@@ -58,7 +58,7 @@ pub(super) async fn store_node(
             ));
         }
     }
-    if !draft.is_dry && node.spec.as_ref() != Some(&spec) {
+    if !draft.is_dry_run && node.spec.as_ref() != Some(&spec) {
         update_node(client, node, spec).await?;
     }
     Ok(WriteResult::Written)

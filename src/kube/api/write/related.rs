@@ -20,7 +20,7 @@ use super::super::merge::merge_specs;
 use super::super::request::RequestTarget;
 use super::super::response::to_object_api_error;
 use super::super::router::Router;
-use super::super::stored::{self, EFFECTIVE, StoredObject};
+use super::super::stored::{self, RELATED_KINDS, StoredObject};
 use super::super::workload::Workload;
 use super::super::{quota, state};
 use super::{ValidatedObject, WriteResult, claim, workload};
@@ -71,13 +71,13 @@ fn unsupported_feature_warning(object: &Value) -> Option<&'static str> {
 pub(super) fn collect_conversion_warnings(
     made: &ConvertedWorkload,
     workload: &Value,
-    around: &[Value],
+    related: &[Value],
 ) -> Vec<String> {
     let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&str_at(object, "/kind"));
-    let around = around.iter().filter(|object| !is_file(object));
+    let related = related.iter().filter(|object| !is_file(object));
     let own = RelatedObjectMatcher::new(workload);
-    let around = around.filter(|object| own.is_affected_by(object));
-    let all = std::iter::once(workload).chain(around);
+    let related = related.filter(|object| own.is_affected_by(object));
+    let all = std::iter::once(workload).chain(related);
     all.flat_map(|object| made.warnings_for_object(object))
         .collect()
 }
@@ -89,12 +89,12 @@ pub(super) async fn store_related_object(
     now: Option<&StoredObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, StatusError> {
-    let fail = |error: Error| to_object_api_error(error, &draft.about);
+    let fail = |error: Error| to_object_api_error(error, &draft.target);
     let client = router.client();
     let mut record = draft.record.clone();
-    validate_and_normalize(&draft.about, &mut record.object)?;
+    validate_and_normalize(&draft.target, &mut record.object)?;
     if let Some(now) = now {
-        check_immutable(&draft.about, &now.record.object, &record.object)?;
+        check_immutable(&draft.target, &now.record.object, &record.object)?;
     }
     let old = now.map(|now| &now.record.object);
     let kept = |pointer: &str| old.and_then(|old| old.pointer(pointer)).cloned();
@@ -109,22 +109,26 @@ pub(super) async fn store_related_object(
     if let Some(text) =
         unsupported_feature_warning(&record.object).filter(|text| known != Some(*text))
     {
-        let kind = draft.about.kind.kind;
-        warnings.push(format!("{kind} {} is stored, but {text}", draft.about.name));
+        let kind = draft.target.kind.kind;
+        warnings.push(format!(
+            "{kind} {} is stored, but {text}",
+            draft.target.name
+        ));
     }
-    let (space, new) = (&draft.about.space, Some(&record.object));
-    let updated = update_affected_services(client, space, old, new, draft.is_dry, warnings).await;
+    let (space, new) = (&draft.target.space, Some(&record.object));
+    let updated =
+        update_affected_services(client, space, old, new, draft.is_dry_run, warnings).await;
     updated.map_err(fail)?;
-    let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
+    let is_new_claim = draft.target.kind.kind == CLAIM && now.is_none();
     if is_new_claim {
         let created = claim::create_claim(client, draft, &mut record, warnings).await;
         created.map_err(fail)?;
     } else if let Some(now) = now {
         record.volumes.clone_from(&now.record.volumes);
     }
-    if draft.is_dry {
+    if draft.is_dry_run {
         let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
-        return Ok(WriteResult::Kept(StoredObject { meta, record }.into()));
+        return Ok(WriteResult::Stored(StoredObject { meta, record }.into()));
     }
     if !is_new_claim {
         stored::save_object(client, &record, now)
@@ -143,8 +147,8 @@ fn format_uuid(random: u128) -> String {
 }
 
 /// Checks an object, and brings it into its stored form.
-fn validate_and_normalize(about: &RequestTarget, object: &mut Value) -> Result<(), StatusError> {
-    let kind = about.kind.kind;
+fn validate_and_normalize(target: &RequestTarget, object: &mut Value) -> Result<(), StatusError> {
+    let kind = target.kind.kind;
     let Value::Object(fields) = object else {
         return Ok(());
     };
@@ -161,7 +165,7 @@ fn validate_and_normalize(about: &RequestTarget, object: &mut Value) -> Result<(
         for (key, value) in data.into_iter().flatten() {
             if BASE64_STANDARD.decode(str_at(value, "")).is_err() {
                 let field = format!("data[{key}]");
-                return Err(about.invalid_field_error(&field, "is not valid base64"));
+                return Err(target.invalid_field_error(&field, "is not valid base64"));
             }
         }
     }
@@ -171,21 +175,21 @@ fn validate_and_normalize(about: &RequestTarget, object: &mut Value) -> Result<(
         let is_bare =
             str_at(&spec, "/type") == "ExternalName" || str_at(&spec, "/clusterIP") == "None";
         if ports == 0 && !is_bare {
-            return Err(about.invalid_field_error("spec.ports", "Required value"));
+            return Err(target.invalid_field_error("spec.ports", "Required value"));
         }
     }
     Ok(())
 }
 
 /// Refuses to change a ConfigMap or Secret whose author has ruled it out.
-fn check_immutable(about: &RequestTarget, old: &Value, new: &Value) -> Result<(), StatusError> {
+fn check_immutable(target: &RequestTarget, old: &Value, new: &Value) -> Result<(), StatusError> {
     let is_fixed = old.get("immutable") == Some(&json!(true));
     let mut fields = ["immutable", "data", "binaryData"].into_iter();
     match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
         None => Ok(()),
         Some(field) => {
             let why = "Forbidden: field is immutable when `immutable` is set";
-            Err(about.invalid_field_error(field, why))
+            Err(target.invalid_field_error(field, why))
         }
     }
 }
@@ -197,16 +201,20 @@ pub(super) async fn update_affected_services(
     space: &str,
     old: Option<&Value>,
     new: Option<&Value>,
-    is_dry: bool,
+    is_dry_run: bool,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let field = |pointer| old.or(new).map_or("", |object| str_at(object, pointer));
     let (kind, name) = (field("/kind"), field("/metadata/name"));
     if kind == quota::KIND {
-        warnings
-            .extend(Box::pin(quota::sync_quota_to_grant(client, space, old, new, is_dry)).await?);
+        warnings.extend(
+            Box::pin(quota::sync_quota_to_grant(
+                client, space, old, new, is_dry_run,
+            ))
+            .await?,
+        );
     }
-    if !EFFECTIVE.contains(&kind) {
+    if !RELATED_KINDS.contains(&kind) {
         return Ok(());
     }
     // In a large namespace, the conversions are what takes time.
@@ -255,19 +263,22 @@ pub(super) async fn update_affected_services(
             continue;
         }
         let mut present = service.spec.clone().unwrap_or_default();
-        if !is_dry && workload::create_dependencies(client, &before, &after, &mut present).await? {
+        if !is_dry_run
+            && workload::create_dependencies(client, &before, &after, &mut present).await?
+        {
             // It follows its files, and so has a new version.
             service = client.service(service.id()).await?;
         }
         let now = service.spec.clone().unwrap_or_default();
         let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
-        if !is_dry {
+        if !is_dry_run {
             workload::migrate_legacy_file_names(&mut spec, &after.spec);
         }
         mounts::keep_current_volumes(&mut spec, &own, &service);
         workload::keep_autoscaled_replicas(&mut spec, &after, &service);
         if spec != now {
-            workload::apply_service_spec(client, spec, Some(&service), is_dry, warnings).await?;
+            workload::apply_service_spec(client, spec, Some(&service), is_dry_run, warnings)
+                .await?;
         }
     }
     Ok(())

@@ -18,10 +18,10 @@ use crate::{patch, str_at};
 pub(super) async fn handle_scale(
     router: &Router,
     call: &ApiRequest,
-    about: &RequestTarget,
+    target: &RequestTarget,
 ) -> ApiResult {
-    let now = find_existing_object(router, about).await?;
-    let now = now.ok_or_else(|| about.not_found_error())?;
+    let now = find_existing_object(router, target).await?;
+    let now = now.ok_or_else(|| target.not_found_error())?;
     let mut scale = to_scale(&now.shown);
     match call.method {
         Method::GET => return Ok(json_response(200, &scale)),
@@ -39,13 +39,13 @@ pub(super) async fn handle_scale(
         }
     }
     let version = str_at(&scale, "/metadata/resourceVersion");
-    if is_version_outdated(about, version, now.version)? {
-        return Err(about.conflict_error());
+    if is_version_outdated(target, version, now.version)? {
+        return Err(target.conflict_error());
     }
     let wanted = scale.pointer("/spec/replicas").and_then(Value::as_u64);
     let Some(replicas) = wanted else {
         let why = "must be a non-negative integer";
-        return Err(about.invalid_field_error("spec.replicas", why));
+        return Err(target.invalid_field_error("spec.replicas", why));
     };
     if let (BackingObject::Service(service), false) = (&now.source, call.is_dry_run()) {
         let verb = ScaleService {
@@ -53,7 +53,7 @@ pub(super) async fn handle_scale(
             replicas,
         };
         let done = router.client().write(Verb::ScaleService(verb)).await;
-        let done = done.map_err(|error| to_object_api_error(error, about))?;
+        let done = done.map_err(|error| to_object_api_error(error, target))?;
         let version = done.version.max(now.version).to_string();
         let written = json!({"metadata": {"resourceVersion": version}});
         patch::json_merge_patch(&mut scale, &written);

@@ -32,7 +32,7 @@ use crate::selector::LabelSelector;
 use crate::str_at;
 
 /// Kinds that select their pods by labels, and whose earlier templates are kept.
-const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
+const KINDS_WITH_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 
 /// Checks what Kubernetes requires of a workload, and that its service can hold it: a larger
 /// one would only be refused after its conversion, which takes long.
@@ -41,36 +41,36 @@ pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), StatusErr
     let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
         let error = Error::too_long(label_form::workload_field_path(), bytes);
-        return Err(to_object_api_error(error, &draft.about));
+        return Err(to_object_api_error(error, &draft.target));
     }
     Ok(())
 }
 
 fn check_required_fields(draft: &ValidatedObject) -> Result<(), StatusError> {
-    let (about, object) = (&draft.about, &draft.record.object);
+    let (target, object) = (&draft.target, &draft.record.object);
     let template = get_pod_template(object);
     let containers = items_at(template, "/spec/containers");
     if containers.as_slice().is_empty() {
-        return Err(about.invalid_field_error("spec.template.spec.containers", "Required value"));
+        return Err(target.invalid_field_error("spec.template.spec.containers", "Required value"));
     }
     for (index, container) in containers.enumerate() {
         for field in ["name", "image"] {
             if str_at(container, &format!("/{field}")).is_empty() {
                 let path = format!("spec.template.spec.containers[{index}].{field}");
-                return Err(about.invalid_field_error(&path, "Required value"));
+                return Err(target.invalid_field_error(&path, "Required value"));
             }
         }
     }
-    if !HAVE_REVISIONS.contains(&draft.about.kind.kind) {
+    if !KINDS_WITH_REVISIONS.contains(&draft.target.kind.kind) {
         return Ok(());
     }
     let selector = LabelSelector::from_label_selector(value_at(object, "/spec/selector"));
     if selector.is_empty() {
-        return Err(about.invalid_field_error("spec.selector", "Required value"));
+        return Err(target.invalid_field_error("spec.selector", "Required value"));
     }
     if !selector.matches(template.pointer("/metadata/labels")) {
         let why = "`selector` does not match template `labels`";
-        return Err(about.invalid_field_error("spec.template.metadata.labels", why));
+        return Err(target.invalid_field_error("spec.template.metadata.labels", why));
     }
     Ok(())
 }
@@ -82,22 +82,22 @@ pub(super) async fn store_workload(
     now: Option<&Service>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult> {
-    let space = draft.about.space.as_str();
+    let space = draft.target.space.as_str();
     let mut record = draft.record.clone();
     pause::defer_template_change(&mut record, now, warnings);
     let object = &record.object;
     let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
     let versions: Vec<&Value> = old.iter().chain([object]).collect();
-    let around = stored::related_objects(client, space, &versions).await?;
-    let after = convert_workload(space, object, &around)?;
+    let related = stored::related_objects(client, space, &versions).await?;
+    let after = convert_workload(space, object, &related)?;
     // An object that cannot be converted any more is replaced as a whole.
     let before = old
         .as_ref()
-        .map(|old| convert_workload(space, old, &around));
+        .map(|old| convert_workload(space, old, &related));
     let before = before.and_then(Result::ok).unwrap_or_default();
-    let known = old.map(|old| collect_conversion_warnings(&before, &old, &around));
+    let known = old.map(|old| collect_conversion_warnings(&before, &old, &related));
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
-    let remarks = collect_conversion_warnings(&after, object, &around).into_iter();
+    let remarks = collect_conversion_warnings(&after, object, &related).into_iter();
     warnings.extend(remarks.filter(|remark| !known.contains(remark)));
     let like = match now {
         Some(_) => None,
@@ -114,14 +114,14 @@ pub(super) async fn store_workload(
     if let Some(now) = now {
         keep_autoscaled_replicas(&mut spec, &after, now);
         let pointer = "/metadata/annotations";
-        let notes = |object: &Value| get_pod_template(object).pointer(pointer).cloned();
-        if notes(object) != notes(&Workload::from_service(now).record.object) {
+        let annotations = |object: &Value| get_pod_template(object).pointer(pointer).cloned();
+        if annotations(object) != annotations(&Workload::from_service(now).record.object) {
             // Annotations of a template have no effect here but to restart its tasks.
             spec.task.get_or_insert_default().force_update += 1;
             again = pull::containers_with_pull_always(get_pod_template(object));
         }
     }
-    if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
+    if let Some(now) = now.filter(|_| KINDS_WITH_REVISIONS.contains(&draft.target.kind.kind)) {
         record.history = History::for_update(now, object);
     }
     label_form::set_workload(&mut spec, record.serialize());
@@ -133,15 +133,15 @@ pub(super) async fn store_workload(
         }
     }
     let mut now = now.cloned();
-    if !draft.is_dry
+    if !draft.is_dry_run
         && create_dependencies(client, &before, &after, &mut spec).await?
         && let Some(now) = &mut now
     {
         // The service follows its files, and so has a new version.
         *now = client.service(now.id()).await?;
     }
-    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry, warnings).await?;
-    if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry) {
+    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry_run, warnings).await?;
+    if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry_run) {
         // The write let a paused rollout go on.
         pause::pause_rollout(client, now).await?;
     }
@@ -172,8 +172,8 @@ async fn spec_from_cron_job(
 ) -> Result<ServiceSpec> {
     let cron = Workload::from_service(like);
     let object = manifest_for_workload(&cron);
-    let around = stored::related_objects(client, cron.space, &[&object]).await?;
-    let before = convert_workload(cron.space, &object, &around)?;
+    let related = stored::related_objects(client, cron.space, &[&object]).await?;
+    let before = convert_workload(cron.space, &object, &related)?;
     let spec = like.spec.clone().unwrap_or_default();
     merge_specs(&spec, &before.spec, &job.spec)
 }
@@ -198,10 +198,10 @@ pub(super) async fn apply_service_spec(
     client: &Arc<Client>,
     mut spec: ServiceSpec,
     now: Option<&Service>,
-    is_dry: bool,
+    is_dry_run: bool,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult> {
-    match write_service(client, spec.clone(), now, is_dry, warnings).await {
+    match write_service(client, spec.clone(), now, is_dry_run, warnings).await {
         // Some managers have an earlier version.
         Err(error)
             if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
@@ -215,7 +215,7 @@ pub(super) async fn apply_service_spec(
                  after the upgrade",
                 error.message
             ));
-            write_service(client, spec, now, is_dry, warnings).await
+            write_service(client, spec, now, is_dry_run, warnings).await
         }
         done => done,
     }
@@ -225,7 +225,7 @@ async fn write_service(
     client: &Arc<Client>,
     spec: ServiceSpec,
     now: Option<&Service>,
-    is_dry: bool,
+    is_dry_run: bool,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult> {
     let verb = match now {
@@ -240,7 +240,7 @@ async fn write_service(
     let client = client.clone();
     // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
     let done = tokio::spawn(async move {
-        if is_dry {
+        if is_dry_run {
             let plan = client.dry_run_write(verb).await?;
             let after = plan
                 .after
@@ -428,8 +428,8 @@ async fn upsert_secret_or_config(client: &Arc<Client>, file: &DesiredFile) -> Re
 
 /// Removes the files of a workload that is gone. Those that others use stay.
 pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, object: &Value) {
-    let around = stored::related_objects(client, space, &[object]).await;
-    let converted = convert_workload(space, object, &around.unwrap_or_default());
+    let related = stored::related_objects(client, space, &[object]).await;
+    let converted = convert_workload(space, object, &related.unwrap_or_default());
     for file in converted.unwrap_or_default().files {
         let verb = RemoveFile {
             kind: file.kind.into(),
@@ -485,7 +485,7 @@ mod tests {
                 "spec": {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}},
             });
             validate_workload(&ValidatedObject {
-                about: RequestTarget {
+                target: RequestTarget {
                     kind: kinds::find_by_kind("Job").unwrap(),
                     space: "default".to_owned(),
                     name: "web".to_owned(),
@@ -494,7 +494,7 @@ mod tests {
                     object,
                     ..ObjectRecord::default()
                 },
-                is_dry: false,
+                is_dry_run: false,
             })
         };
         assert_eq!(with("x".repeat(TEXT_BYTES_MAX / 2)), Ok(()));

@@ -14,7 +14,7 @@ use super::super::super::workload::Workload;
 /// Kinds whose status tells how many pods are available.
 const KINDS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"];
 /// Field with the time for which a pod has to be ready before it is available.
-const LEAST: &str = "minReadySeconds";
+const MIN_READY_FIELD: &str = "minReadySeconds";
 /// Maximum time for which clients wait to see whether a new pod stays ready. The update itself may watch it
 /// for longer, until a probe could have failed.
 const SETTLE_NS_MAX: i64 = UPDATE_MONITOR_NS_DEFAULT;
@@ -25,9 +25,9 @@ pub(in super::super) fn count_stable_tasks<'t>(
     state: &SwarmObjects,
     tasks: impl Iterator<Item = &'t Task>,
 ) -> usize {
-    let is_proven =
+    let is_stable =
         |task: &&Task| task_stable_time(workload, task).is_some_and(|at| at <= state.read_at_ns);
-    tasks.filter(is_proven).count()
+    tasks.filter(is_stable).count()
 }
 
 /// Returns how many of the [`count_stable_tasks`] tasks are not available yet, because the update that made them may
@@ -72,7 +72,7 @@ pub(in crate::api) fn next_pod_available_time(kind: &str, state: &SwarmObjects) 
         let spec = service.spec.as_ref();
         let workload = spec.and_then(label_form::workload);
         let mut tasks = state.tasks.get(service.id()).into_iter().flatten();
-        workload.is_some_and(|workload| workload.contains(LEAST))
+        workload.is_some_and(|workload| workload.contains(MIN_READY_FIELD))
             || active_update(service).is_some()
             || tasks.any(replaces_failed_task)
     };
@@ -114,7 +114,7 @@ fn task_ready_time(task: &Task) -> i64 {
 
 fn min_ready_ns(workload: &Workload<'_>) -> i64 {
     let spec = workload.record.object.get("spec");
-    let seconds = spec.and_then(|spec| spec.get(LEAST));
+    let seconds = spec.and_then(|spec| spec.get(MIN_READY_FIELD));
     let seconds = seconds.and_then(Value::as_i64).unwrap_or_default().max(0);
     seconds.saturating_mul(1_000_000_000)
 }

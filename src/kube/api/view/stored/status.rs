@@ -1,4 +1,4 @@
-//! Status of kept objects, which is that of the workloads that they concern.
+//! Status of stored objects, which is that of the workloads that they concern.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &SwarmObject
     let status: fn(&Value, &RelatedWorkloads<'_>) -> Value = match kind {
         "HorizontalPodAutoscaler" => autoscaler_status,
         "PodDisruptionBudget" => disruption_budget_status,
-        quota::KIND => |object, around| {
-            let usage = around
+        quota::KIND => |object, related| {
+            let usage = related
                 .state
                 .grants
                 .get(str_at(object, "/metadata/namespace"));
@@ -43,13 +43,13 @@ pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &SwarmObject
     };
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let loads = state.load.services.iter();
-    let around = RelatedWorkloads {
+    let related = RelatedWorkloads {
         workloads: WorkloadIndex::new(&workloads),
         loads: loads.map(|load| (load.id.as_str(), load)).collect(),
         state,
     };
     for object in objects {
-        let more = status(object, &around);
+        let more = status(object, &related);
         json_merge_patch(object, &more);
     }
 }
@@ -60,9 +60,9 @@ fn spec_field_or_default(object: &Value, name: &str, default: Value) -> Value {
     given.cloned().unwrap_or(default)
 }
 
-fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
+fn autoscaler_status(scaler: &Value, related: &RelatedWorkloads<'_>) -> Value {
     let get = |pointer| str_at(scaler, pointer);
-    let target = around.workloads.find_by_name(
+    let target = related.workloads.find_by_name(
         get("/metadata/namespace"),
         get("/spec/scaleTargetRef/kind"),
         get("/spec/scaleTargetRef/name"),
@@ -82,7 +82,7 @@ fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
         return json!({"spec": spec, "status": {"conditions": [condition]}});
     };
     let service = workload.service;
-    let load = around.loads.get(service.id());
+    let load = related.loads.get(service.id());
     let load = load
         .and_then(|load| load.points.last())
         .filter(|point| point.tasks > 0);
@@ -113,13 +113,13 @@ fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) 
 }
 
 /// A budget allows as many disruptions as its services still let Skep cause.
-fn disruption_budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
+fn disruption_budget_status(budget: &Value, related: &RelatedWorkloads<'_>) -> Value {
     let selector = LabelSelector::from_label_selector(value_at(budget, "/spec/selector"));
     let space = str_at(budget, "/metadata/namespace");
     let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);
-    for workload in around.workloads.select(space, &selector) {
+    for workload in related.workloads.select(space, &selector) {
         let service = workload.service;
-        let tasks = workload.tasks(around.state).iter();
+        let tasks = workload.tasks(related.state).iter();
         let counts = TaskCounts::from_tasks(tasks, service.template_version);
         let wanted = if service.is_global() {
             counts.live

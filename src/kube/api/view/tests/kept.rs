@@ -8,7 +8,7 @@ use super::super::super::claims::VolumeIndex;
 use super::super::super::convert::convert_workload;
 use super::*;
 
-/// Returns a swarm with a Deployment of two tasks, one of them ready, and a kept object.
+/// Returns a swarm with a Deployment of two tasks, one of them ready, and a stored object.
 fn with(kind: &str, spec: Value) -> SwarmObjects {
     let tasks = vec![
         task(1, 2, TaskState::Running),
@@ -28,7 +28,7 @@ fn with(kind: &str, spec: Value) -> SwarmObjects {
     let object = json!({
         "kind": kind, "metadata": {"name": "own", "namespace": "shop"}, "spec": spec,
     });
-    state.kept = vec![StoredObject {
+    state.stored = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
         record: ObjectRecord {
             object,
