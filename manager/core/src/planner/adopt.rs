@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Task, TaskState};
+use skep_proto::v1::{Service, Task, TaskState};
 
 use super::disconnect::should_keep_original_task;
 use super::draft::PlanDraft;
@@ -17,32 +17,29 @@ use super::{DecisionReason, Planner, TaskActionCause, volumes};
 use crate::state::SlotKey;
 
 impl Planner {
-    pub(super) fn readopt_task(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
+    pub(super) fn readopt_task(&mut self, draft: &mut PlanDraft, service: &Service, key: &SlotKey) {
         if self.dirty.returned.is_empty() {
             return;
         }
-        let Some(service) = draft.service(&key.service_id) else {
-            return;
-        };
         let records = draft.slot_tasks(key);
-        let wants = TaskRequirements::new(&service, service.template_version);
+        let wants = TaskRequirements::new(service, service.template_version);
         let came_back = |task: &&Arc<Task>| {
             task.desired() == TaskState::Shutdown
-                && occupies_slot(&service, task)
+                && occupies_slot(service, task)
                 && task.state() == TaskState::Running
                 && self.dirty.returned.contains(task.node_id.as_str())
                 && draft
                     .world
                     .node(&task.node_id)
                     .is_some_and(|n| is_active_node(n))
-                && !is_task_outdated(&draft.world, &service, &wants, task)
+                && !is_task_outdated(&draft.world, service, &wants, task)
                 && volumes::stop_reason_from_volumes(&draft.world, task).is_none()
         };
         let Some(old) = records.iter().rfind(came_back) else {
             return;
         };
         let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-        if !live.iter().all(|t| should_keep_original_task(&service, t)) {
+        if !live.iter().all(|t| should_keep_original_task(service, t)) {
             return;
         }
         for task in live {
@@ -55,7 +52,7 @@ impl Planner {
         self.patch_task(draft, old.id(), |patch| {
             patch.set_desired(TaskState::Running)
         });
-        self.reconcile_slot_volumes(draft, &service, key);
+        self.reconcile_slot_volumes(draft, service, key);
         let task = old.short_name();
         let node = node_name_or(&draft.world, &old.node_id, "");
         draft.reasons.push(DecisionReason::Adopted { task, node });

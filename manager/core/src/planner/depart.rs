@@ -12,7 +12,9 @@ use skep_proto::v1::{Availability, Node, NodeState, Service, Task, TaskState, Up
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
 use super::restart_policy::{current_restart_policy, may_restart};
-use super::task_records::{NewTask, age_sort_key, exited_without_stop_request, occupies_slot};
+use super::task_records::{
+    NewTask, age_sort_key, exited_without_stop_request, is_unschedulable, occupies_slot,
+};
 use super::template_choice::template_for_restart;
 use super::{Planner, TaskActionCause, disconnect, home, volumes};
 use crate::state::service::addresses::has_static_addrs;
@@ -113,8 +115,7 @@ pub(crate) fn defers_replacement(
 
 /// Whether a successor is still being prepared, and did not fail to find a node.
 fn is_being_prepared(task: &Task) -> bool {
-    let nowhere = task.state() < TaskState::Assigned && task.verdict.is_some();
-    task.is_live() && task.state() < TaskState::Ready && !nowhere
+    task.is_live() && task.state() < TaskState::Ready && !is_unschedulable(task)
 }
 
 /// Whether and how a slot's task is leaving its node.
@@ -199,15 +200,15 @@ impl Planner {
     pub(super) fn stop_drained_task(
         &mut self,
         draft: &mut PlanDraft,
+        service: &Service,
         key: &SlotKey,
     ) -> Option<TaskActionCause> {
-        let service = draft.service(&key.service_id)?;
         let records = draft.slot_tasks(key);
         let task = records
             .iter()
-            .find(|t| must_stop_before_replacement(&draft.world, &service, t))?;
+            .find(|t| must_stop_before_replacement(&draft.world, service, t))?;
         let follows =
-            |t: &&Arc<Task>| occupies_slot(&service, t) && age_sort_key(t) > age_sort_key(task);
+            |t: &&Arc<Task>| occupies_slot(service, t) && age_sort_key(t) > age_sort_key(task);
         let next = records.iter().rfind(follows)?;
         if !next.is_live() && !exited_without_stop_request(next) {
             // The successor lost its own node, so another one is created.
@@ -219,12 +220,7 @@ impl Planner {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
             return None;
         }
-        self.stop_task(
-            draft,
-            task,
-            TaskState::Shutdown,
-            TaskActionCause::NodeDrained,
-        );
+        self.shut_down_task(draft, task, TaskActionCause::NodeDrained);
         Some(TaskActionCause::NodeDrained)
     }
 
@@ -245,11 +241,10 @@ impl Planner {
         let Some(next) = records.iter().rfind(made_for_it).cloned() else {
             return;
         };
-        let nowhere = next.state() < TaskState::Assigned && next.verdict.is_some();
-        if next.is_live() && !nowhere {
-            return;
-        }
         if next.is_live() {
+            if !is_unschedulable(&next) {
+                return;
+            }
             self.stop_task(draft, &next, TaskState::Remove, TaskActionCause::Superseded);
         }
         self.patch_task(draft, task.id(), |patch| patch.clear_verdict = true);

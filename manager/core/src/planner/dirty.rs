@@ -130,23 +130,19 @@ impl DirtySet {
     }
 
     fn observe_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
-        let limit = |c: Option<&Cluster>| c.map(configured_history_limit);
-        let placing = |c: Option<&Cluster>| {
-            let spec = c.and_then(|c| c.spec.as_ref());
-            spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes))
-        };
         let forgets = |c: Option<&Cluster>| node_removal_timeout(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
-        let evens = rebalance_settings;
-        let backs_up = |c: Option<&Cluster>| c.and_then(backup::cluster_backup_schedule).is_some();
-        if limit(before) != limit(after)
-            || placing(before) != placing(after)
-            || evens(before) != evens(after)
-            || backs_up(before) != backs_up(after)
-            || before.map(|c| c.level) != after.map(|c| c.level)
-        {
-            self.all = true;
-        }
+        let settings = |cluster: &Cluster| {
+            let spec = cluster.spec.as_ref();
+            (
+                configured_history_limit(cluster),
+                spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes)),
+                rebalance_settings(spec),
+                backup::cluster_backup_schedule(cluster).is_some(),
+                cluster.level,
+            )
+        };
+        self.all |= before.map(settings) != after.map(settings);
     }
 
     fn observe_node(&mut self, before: Option<&Node>, after: Option<&Node>) {

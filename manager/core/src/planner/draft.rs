@@ -250,9 +250,7 @@ impl PlanDraft {
 
     /// Returns the service with the planned changes.
     pub fn service(&self, id: &str) -> Option<Arc<Service>> {
-        let service = self.recent.borrow_mut().service(&self.world, id);
-        debug_assert_eq!(service.as_ref(), self.world.service(id));
-        service
+        self.world.service(id).cloned()
     }
 }
 

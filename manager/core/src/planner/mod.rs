@@ -20,6 +20,7 @@ pub(crate) mod absent;
 mod addresses;
 mod adopt;
 pub(crate) mod backoff;
+mod collections;
 pub(crate) mod depart;
 mod dirty;
 pub(crate) mod disconnect;

@@ -34,7 +34,7 @@ impl Planner {
         let waiting = draft.world.tasks_of_service(service_id);
         let waiting = waiting.filter(|t| t.state() < TaskState::Assigned);
         self.dirty.tasks.extend(waiting.map(|t| t.id().into()));
-        if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+        if rebalance_settings(draft.world.cluster_spec()).is_some() {
             self.uneven.insert(service_id.into());
         }
         self.dirty.services.insert(service_id.into());

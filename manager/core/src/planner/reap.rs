@@ -80,7 +80,7 @@ impl Planner {
 /// `None` when all are in use. `used`: template versions of its records.
 pub(super) fn without_unused_templates(
     service: &Service,
-    used: &BTreeMap<u64, usize>,
+    used: &BTreeMap<u64, u32>,
 ) -> Option<Service> {
     let keep = |version: u64| version == service.template_version || used.contains_key(&version);
     if service.templates.iter().all(|t| keep(t.version)) {

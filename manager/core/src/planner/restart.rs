@@ -3,6 +3,8 @@
 //! is over and the old one has stopped. If the last task could not even be started, the new one
 //! is not prepared before the delay is over, because preparation is then what a retry costs.
 
+use std::sync::Arc;
+
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Availability, Node, NodeState, RestartHistory, Service, Task, TaskSpec, TaskState, TaskStatus,
@@ -86,36 +88,36 @@ impl Planner {
     pub(super) fn stop_lost_tasks(
         &mut self,
         draft: &mut PlanDraft,
+        service: &Service,
         key: &SlotKey,
     ) -> Option<TaskActionCause> {
         let mut newest = None;
         for task in draft.slot_tasks(key) {
-            let service = draft.service(&key.service_id)?;
             if !task.should_run() {
                 continue;
             }
             let node = draft.world.node(&task.node_id).cloned();
             if let Some(node) = &node
-                && defers_replacement(&draft.world, &service, &task, node, draft.now)
+                && defers_replacement(&draft.world, service, &task, node, draft.now)
             {
-                if let Some(ReplacementTime::At(at)) = replacement_time(&service, node) {
+                if let Some(ReplacementTime::At(at)) = replacement_time(service, node) {
                     self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));
                 }
                 continue;
             }
             let unfit = self.dirty.unfit.remove(task.id());
-            let Some(because) = task_loss_reason(&task, node.as_deref(), &service, unfit) else {
+            let Some(because) = task_loss_reason(&task, node.as_deref(), service, unfit) else {
                 continue;
             };
             newest = Some(because);
             if let TaskActionCause::Ended(_) = because {
                 let since = self.dirty.ran_since.get(task.id()).copied();
-                update::count_failure(draft, &service, &task, since);
+                update::count_failure(draft, service, &task, since);
             }
             if because == TaskActionCause::NodeUnfit {
                 self.record_constraint_rejection(draft, &task);
             }
-            self.stop_task(draft, &task, TaskState::Shutdown, because);
+            self.shut_down_task(draft, &task, because);
         }
         newest
     }
@@ -140,33 +142,31 @@ impl Planner {
     pub(super) fn restart_slot(
         &mut self,
         draft: &mut PlanDraft,
+        service: &Arc<Service>,
         key: &SlotKey,
         ended: Option<TaskActionCause>,
     ) {
-        let Some(service) = draft.service(&key.service_id) else {
-            return;
-        };
         let records = draft.slot_tasks(key);
-        if !should_slot_have_task(&draft.world, &service, key) {
+        if !should_slot_have_task(&draft.world, service, key) {
             return;
         }
-        let kept = |t: &&std::sync::Arc<Task>| occupies_slot(&service, t);
+        let kept = |t: &&Arc<Task>| occupies_slot(service, t);
         let Some(last) = records.iter().rfind(kept) else {
             if key.slot == 0 && service.current_template().is_some() {
-                let desired = Self::initial_desired_state(draft, &service, key);
-                let template = template_for_new_slot(&draft.world, &service);
+                let desired = Self::initial_desired_state(draft, service, key);
+                let template = template_for_new_slot(&draft.world, service);
                 let new = NewTask::new(template, desired, TaskActionCause::NodeJoined);
-                self.create_task(draft, &service, key, new);
+                self.create_task(draft, service, key, new);
             }
             return;
         };
         if last.is_live() {
             return;
         }
-        let wants = self.cached_requirements(&service, service.template_version);
+        let wants = self.cached_requirements(service, service.template_version);
         let outdated = |task: &Task| {
-            is_task_outdated(&draft.world, &service, &wants, task)
-                || eviction_reason(&draft.world, &service, task)
+            is_task_outdated(&draft.world, service, &wants, task)
+                || eviction_reason(&draft.world, service, task)
                     == Some(TaskActionCause::NodeDrained)
         };
         if records.iter().any(|t| t.is_live() && !outdated(t)) {
@@ -179,21 +179,18 @@ impl Planner {
         if beside && !(by_itself && last.template_version == service.template_version) {
             return;
         }
-        let policy = current_restart_policy(&service);
+        let policy = current_restart_policy(service);
         let template = if beside {
             service.template_version
         } else {
-            template_for_restart(&draft.world, &service, last)
+            template_for_restart(&draft.world, service, last)
         };
         let same = template == last.template_version;
         if (same || by_itself) && !may_restart(&policy, last, draft.now) {
             return;
         }
-        let ended = if self.dirty.preempted.remove(last.id()) {
-            Some(TaskActionCause::Preempted)
-        } else {
-            ended
-        };
+        let preempted = self.dirty.preempted.remove(last.id());
+        let ended = preempted.then_some(TaskActionCause::Preempted).or(ended);
         let because = ended.unwrap_or(match last.state() {
             state if by_itself => TaskActionCause::Ended(state),
             _ if key.slot == 0 => TaskActionCause::NodeJoined,
@@ -205,8 +202,7 @@ impl Planner {
                 | TaskActionCause::NodeUnfit
                 | TaskActionCause::NodeJoined
                 | TaskActionCause::Preempted
-        ) || (because == TaskActionCause::NodeDown
-            && has_delayed_replacement(&service));
+        ) || (because == TaskActionCause::NodeDown && has_delayed_replacement(service));
         let node = draft.world.node(&last.node_id);
         let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
@@ -230,21 +226,22 @@ impl Planner {
         let start_at_ns = from.saturating_add(delay).max(put_off_ns);
         let mut new = NewTask::new(template, TaskState::Ready, because);
         (new.start_at_ns, new.restarts) = (start_at_ns, restarts);
-        self.create_task(draft, &service, key, new);
+        self.create_task(draft, service, key, new);
     }
 
     /// Starts a prepared task once its delay is over and the previous one has stopped.
-    pub(super) fn start_prepared_task(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
-        let Some(service) = draft.service(&key.service_id) else {
-            return;
-        };
+    pub(super) fn start_prepared_task(
+        &mut self,
+        draft: &mut PlanDraft,
+        service: &Service,
+        key: &SlotKey,
+    ) {
         if service.is_on_standby() {
             return;
         }
         let records = draft.slot_tasks(key);
         // The old task has to stop first, and was not told to yet.
-        let stays =
-            |t: &std::sync::Arc<Task>| must_stop_before_replacement(&draft.world, &service, t);
+        let stays = |t: &Arc<Task>| must_stop_before_replacement(&draft.world, service, t);
         if records.iter().any(stays) {
             return;
         }
@@ -252,13 +249,13 @@ impl Planner {
             if !task.is_live() || task.desired() != TaskState::Ready {
                 continue;
             }
-            let holds_up = |other: &&std::sync::Arc<Task>| {
+            let holds_up = |other: &&Arc<Task>| {
                 other.id() != task.id() && Self::is_task_stopping(draft, other)
             };
             let held_up = records.iter().filter(holds_up);
-            let deadlines = held_up.map(|t| predecessor_stop_deadline(&service, task, t));
+            let deadlines = held_up.map(|t| predecessor_stop_deadline(service, task, t));
             let at = deadlines.fold(task.start_at_ns, Nanos::max);
-            let at = at.max(self.fenced_start_time(draft, &service, task));
+            let at = at.max(self.fenced_start_time(draft, service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
                     self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));

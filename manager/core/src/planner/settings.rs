@@ -1,6 +1,6 @@
 //! Swarm-wide settings that the planner obeys, with their defaults.
 
-use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, Rebalance, Role};
+use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, PlacementStrategy, Rebalance, Role};
 
 use crate::state::node::next_certificate_role;
 use crate::state::{Nanos, World};
@@ -33,9 +33,23 @@ pub(super) fn effective_history_limit(world: &World) -> Option<usize> {
 }
 
 /// Returns the rebalancing settings, if automatic rebalancing is turned on.
-pub(in crate::planner) fn rebalance_settings(cluster: Option<&Cluster>) -> Option<Rebalance> {
-    let spec = cluster?.spec.as_ref()?;
-    spec.rebalance.filter(|r| r.enabled)
+pub(in crate::planner) fn rebalance_settings(spec: Option<&ClusterSpec>) -> Option<Rebalance> {
+    spec?.rebalance.filter(|r| r.enabled)
+}
+
+/// Whether tasks are packed onto few nodes, by their service's `own` strategy or else the swarm's.
+pub(super) fn is_binpack(world: &World, own: PlacementStrategy) -> bool {
+    let strategy = match (own, world.cluster_spec()) {
+        (PlacementStrategy::Unspecified, Some(spec)) => spec.strategy(),
+        _ => own,
+    };
+    strategy == PlacementStrategy::Binpack
+}
+
+/// Whether the swarm has a place for backups.
+pub(crate) fn has_backup_destination(world: &World) -> bool {
+    let spec = world.cluster_spec();
+    spec.is_some_and(|spec| spec.backup.is_some())
 }
 
 /// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, TaskState};
+use skep_proto::v1::Service;
 
 use super::draft::PlanDraft;
 use super::{Planner, TaskActionCause};
@@ -25,12 +25,7 @@ impl Planner {
         }
         for task in draft.slot_tasks(key) {
             if task.should_run() && task.meta().created_at_ns < slept_at {
-                self.stop_task(
-                    draft,
-                    &task,
-                    TaskState::Shutdown,
-                    TaskActionCause::ScaleDown,
-                );
+                self.shut_down_task(draft, &task, TaskActionCause::ScaleDown);
             }
         }
     }
@@ -49,8 +44,7 @@ impl Planner {
         let mut service = Service::clone(service);
         let cause = format!("service {} depends on it", dependent.name());
         sleep::set_replicas_without_update(&mut service, 0, 1, &cause, draft.now);
-        let applied = draft.put_service(service);
-        self.observe(&applied);
+        self.observe(&draft.put_service(service));
     }
 
     /// Drops the failure of a service's last start once it is awake again.
@@ -62,7 +56,6 @@ impl Planner {
         };
         let mut service = Arc::unwrap_or_clone(service);
         service.sleep.get_or_insert_default().failure.clear();
-        let applied = draft.put_service(service);
-        self.observe(&applied);
+        self.observe(&draft.put_service(service));
     }
 }

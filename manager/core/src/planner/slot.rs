@@ -54,10 +54,10 @@ impl Planner {
         if let (Some(service), [task]) = (&service, before.as_slice())
             && self.is_slot_converged(draft, service, task)
         {
-            self.update_summary_from_tasks(draft, key, &before);
+            self.update_slot_summary(draft, Some(service), key, &before);
             return;
         }
-        self.mark_orphans(draft, key);
+        self.mark_orphans(draft, service.as_deref(), key);
         match &service {
             None => self.remove_slot(draft, key, TaskActionCause::ServiceRemoved),
             Some(service) if service.is_job() => self.reconcile_job_slot(draft, service, key),
@@ -70,23 +70,23 @@ impl Planner {
             Some(service) => self.keep_slot_running(draft, service, key),
         }
         // A job keeps its records by run.
-        if !service.is_some_and(|service| service.is_job()) {
+        if !service.as_ref().is_some_and(|service| service.is_job()) {
             self.reap_slot(draft, key);
         }
-        self.update_slot_summary(draft, key);
+        self.update_slot_summary(draft, service.as_ref(), key, &draft.slot_tasks(key));
     }
 
     /// Takes the steps for a slot that should have a running task.
-    fn keep_slot_running(&mut self, draft: &mut PlanDraft, service: &Service, key: &SlotKey) {
+    fn keep_slot_running(&mut self, draft: &mut PlanDraft, service: &Arc<Service>, key: &SlotKey) {
         self.stop_idle_service_tasks(draft, service, key);
-        let lost = self.stop_lost_tasks(draft, key);
-        self.readopt_task(draft, key);
+        let lost = self.stop_lost_tasks(draft, service, key);
+        self.readopt_task(draft, service, key);
         self.cancel_failed_move(draft, key);
-        self.stop_surplus_tasks(draft, key);
-        self.fall_back_to_stop_first(draft, key);
-        let drained = self.stop_drained_task(draft, key);
-        self.restart_slot(draft, key, drained.or(lost));
-        self.start_prepared_task(draft, key);
+        self.stop_surplus_tasks(draft, service, key);
+        self.fall_back_to_stop_first(draft, service, key);
+        let drained = self.stop_drained_task(draft, service, key);
+        self.restart_slot(draft, service, key, drained.or(lost));
+        self.start_prepared_task(draft, service, key);
     }
 
     /// Whether no rule applies to `task`, the only one of its
@@ -126,7 +126,7 @@ impl Planner {
     ) {
         for task in draft.slot_tasks(key) {
             if task.should_run() {
-                self.stop_task(draft, &task, TaskState::Shutdown, because);
+                self.shut_down_task(draft, &task, because);
             }
         }
     }
@@ -161,6 +161,16 @@ impl Planner {
                 because,
             });
         }
+    }
+
+    /// Tells a task to stop, and keeps its record.
+    pub(super) fn shut_down_task(
+        &mut self,
+        draft: &mut PlanDraft,
+        task: &Task,
+        because: TaskActionCause,
+    ) {
+        self.stop_task(draft, task, TaskState::Shutdown, because);
     }
 
     /// Creates a task for the slot, which gets its node later in the same decision.
@@ -198,22 +208,19 @@ impl Planner {
 
     /// Marks tasks as orphaned if their node was removed, or has
     /// been down for a day, because their real state is unknown.
-    fn mark_orphans(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
+    fn mark_orphans(&mut self, draft: &mut PlanDraft, service: Option<&Service>, key: &SlotKey) {
         for task in draft.slot_tasks(key) {
             if task.is_terminal() || task.node_id.is_empty() {
                 continue;
             }
-            let node = draft.world.node(&task.node_id);
-            let message = match node {
+            let is_deferred = |node: &Node| {
+                let defers =
+                    |s: &Service| defers_replacement(&draft.world, s, &task, node, draft.now);
+                task.is_live() && service.is_some_and(defers)
+            };
+            let message = match draft.world.node(&task.node_id) {
                 None => "Task belonged to a node that has been deleted",
-                Some(node)
-                    if draft.service(&key.service_id).is_some_and(|s| {
-                        task.is_live()
-                            && defers_replacement(&draft.world, &s, &task, node, draft.now)
-                    }) =>
-                {
-                    continue;
-                }
+                Some(node) if is_deferred(node) => continue,
                 Some(node) if orphan_deadline(node).is_some_and(|at| at <= draft.now) => {
                     "Task belonged to a node that has been down for a day"
                 }
@@ -230,18 +237,15 @@ impl Planner {
     /// Stops surplus tasks of the slot. Keeps the best up-to-date task and,
     /// until that runs, the best one that has to be replaced: one with an
     /// older template or, failing that, one that has to leave its node.
-    fn stop_surplus_tasks(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
+    fn stop_surplus_tasks(&mut self, draft: &mut PlanDraft, service: &Arc<Service>, key: &SlotKey) {
         let live = draft.live_tasks(key);
         if live.len() < 2 {
             return;
         }
-        let Some(service) = draft.service(&key.service_id) else {
-            return;
-        };
-        let wants = self.cached_requirements(&service, service.template_version);
-        let rank = |task: &Task| match eviction_reason(&draft.world, &service, task) {
+        let wants = self.cached_requirements(service, service.template_version);
+        let rank = |task: &Task| match eviction_reason(&draft.world, service, task) {
             Some(_) => 2,
-            None if is_task_outdated(&draft.world, &service, &wants, task) => 1,
+            None if is_task_outdated(&draft.world, service, &wants, task) => 1,
             None => 0,
         };
         let ranked: Vec<(i32, Arc<Task>)> = live.into_iter().map(|t| (rank(&t), t)).collect();
@@ -262,9 +266,9 @@ impl Planner {
             let is = |best: &Option<Arc<Task>>| best.as_ref().is_some_and(|b| b.id() == task.id());
             let stays = is(&new) || (is(&old) && !new_runs);
             if !stays {
-                let because = eviction_reason(&draft.world, &service, task);
+                let because = eviction_reason(&draft.world, service, task);
                 let because = because.unwrap_or(TaskActionCause::Superseded);
-                self.stop_task(draft, task, TaskState::Shutdown, because);
+                self.shut_down_task(draft, task, because);
             }
         }
     }

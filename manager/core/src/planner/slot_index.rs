@@ -8,6 +8,7 @@ use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{NodeState, Service, Task, TaskState};
 
+use super::collections::{adjust_count_for_key, adjust_set};
 use super::depart::SlotEviction;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
@@ -32,19 +33,6 @@ struct SlotSummary {
     leave: SlotEviction,
     /// Home of the slot, if it has its own volume; see [`home_node_from_tasks`].
     settled: Option<String>,
-}
-
-impl SlotSummary {
-    /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `reindex_slot`.
-    fn index_memberships(&self) -> [bool; 5] {
-        [
-            self.turn == SlotUpdateState::Outdated,
-            self.turn == SlotUpdateState::Unreachable,
-            self.leave.waits,
-            self.leave.moves,
-            self.leave.stops,
-        ]
-    }
 }
 
 /// Progress of a slot in the rolling update.
@@ -86,7 +74,7 @@ pub(super) struct SlotIndex {
     /// Home of each slot with its own volume.
     pub settled: BTreeMap<u64, String>,
     /// Number of slots that have a task record of each task template version.
-    pub templates: BTreeMap<u64, usize>,
+    pub templates: BTreeMap<u64, u32>,
 }
 
 /// Slot index of every service, by service id.
@@ -110,104 +98,70 @@ impl SlotIndex {
         if self.summaries.get(&seat) == new.as_ref() {
             return false;
         }
-        let old = match &new {
-            Some(new) => self.summaries.insert(seat, new.clone()),
-            None => self.summaries.remove(&seat),
-        };
-        self.reindex_slot(key, old.as_ref(), new.as_ref());
+        if let Some(old) = self.summaries.remove(&seat) {
+            self.index_slot(key, &old, -1);
+        }
+        if let Some(new) = new {
+            self.index_slot(key, &new, 1);
+            self.summaries.insert(seat, new);
+        }
         true
     }
 
-    fn reindex_slot(
-        &mut self,
-        key: &SlotKey,
-        old: Option<&SlotSummary>,
-        new: Option<&SlotSummary>,
-    ) {
-        let count = |of: Option<&SlotSummary>, is: fn(&SlotSummary) -> bool| {
-            usize::from(of.is_some_and(is))
-        };
-        let adjust = |total: usize, is: fn(&SlotSummary) -> bool| {
-            (total + count(new, is)).saturating_sub(count(old, is))
-        };
-        self.occupied = adjust(self.occupied, |s| s.occupied);
-        self.up = adjust(self.up, |s| s.leave.up);
-        let marks =
-            |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::index_memberships);
-        let sets = [
-            &mut self.outdated,
-            &mut self.unreachable,
-            &mut self.leaving,
-            &mut self.moving,
-            &mut self.stopping,
-        ];
-        for (set, (was, is)) in sets.into_iter().zip(marks(old).into_iter().zip(marks(new))) {
-            match (was, is) {
-                (false, true) => drop(set.insert(key.clone())),
-                (true, false) => drop(set.remove(key)),
-                _ => {}
+    /// Adds a slot to the counts and sets; with a negative `sign`, removes it from them.
+    fn index_slot(&mut self, key: &SlotKey, summary: &SlotSummary, sign: i64) {
+        let step: isize = if sign < 0 { -1 } else { 1 };
+        if summary.occupied {
+            self.occupied = self.occupied.saturating_add_signed(step);
+        }
+        if summary.leave.up {
+            self.up = self.up.saturating_add_signed(step);
+        }
+        match summary.turn {
+            SlotUpdateState::Current => {}
+            SlotUpdateState::Outdated => adjust_set(&mut self.outdated, key.clone(), sign),
+            SlotUpdateState::Unreachable => adjust_set(&mut self.unreachable, key.clone(), sign),
+            SlotUpdateState::InFlight(at) => {
+                adjust_set(&mut self.in_flight, (at, key.clone()), sign)
+            }
+            SlotUpdateState::Done(at) => adjust_set(&mut self.done, (at, key.clone()), sign),
+        }
+        for (is_member, set) in [
+            (summary.leave.waits, &mut self.leaving),
+            (summary.leave.moves, &mut self.moving),
+            (summary.leave.stops, &mut self.stopping),
+        ] {
+            if is_member {
+                adjust_set(set, key.clone(), sign);
             }
         }
-        if let Some(old) = old {
-            match old.turn {
-                SlotUpdateState::Done(at) => drop(self.done.remove(&(at, key.clone()))),
-                SlotUpdateState::InFlight(at) => drop(self.in_flight.remove(&(at, key.clone()))),
-                _ => {}
-            }
-            if old.settled.is_some() {
-                self.settled.remove(&key.slot);
-            }
+        match &summary.settled {
+            Some(_) if sign < 0 => drop(self.settled.remove(&key.slot)),
+            Some(node) => drop(self.settled.insert(key.slot, node.clone())),
+            None => {}
         }
-        if let Some(new) = new {
-            match new.turn {
-                SlotUpdateState::InFlight(at) => drop(self.in_flight.insert((at, key.clone()))),
-                SlotUpdateState::Done(at) => drop(self.done.insert((at, key.clone()))),
-                _ => {}
-            }
-            if let Some(node) = &new.settled {
-                self.settled.insert(key.slot, node.clone());
-            }
-        }
-        let [old, new] = [old, new].map(|of| of.map_or(&[][..], |s| s.templates.as_slice()));
-        if old == new {
-            return;
-        }
-        for &template in new {
-            *self.templates.entry(template).or_default() += 1;
-        }
-        for &template in old {
-            if let Some(count) = self.templates.get_mut(&template) {
-                *count = count.saturating_sub(1);
-                if *count == 0 {
-                    self.templates.remove(&template);
-                }
-            }
+        for template in &summary.templates {
+            adjust_count_for_key(&mut self.templates, template, sign);
         }
     }
 }
 
 impl Planner {
-    /// Updates the summary of a slot.
-    pub(super) fn update_slot_summary(&mut self, draft: &PlanDraft, key: &SlotKey) {
-        self.update_summary_from_tasks(draft, key, &draft.slot_tasks(key));
-    }
-
     /// Updates the summary of a slot from its task records.
-    pub(super) fn update_summary_from_tasks(
+    pub(super) fn update_slot_summary(
         &mut self,
         draft: &PlanDraft,
+        service: Option<&Arc<Service>>,
         key: &SlotKey,
         records: &[Arc<Task>],
     ) {
-        let service = draft.service(&key.service_id);
         // A hold occupies its slot, so the summary is outdated when it ends.
-        let held_until = service
-            .as_ref()
-            .and_then(|service| hold::slot_lock_expiry(service, key, draft.now));
+        let held_until =
+            service.and_then(|service| hold::slot_lock_expiry(service, key, draft.now));
         if let Some(until) = held_until {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
         }
-        let summary = match &service {
+        let summary = match service {
             Some(service) if !records.is_empty() || held_until.is_some() => {
                 let wants = self.cached_requirements(service, service.template_version);
                 Some(build_summary(draft, service, &wants, key, records))
@@ -216,12 +170,11 @@ impl Planner {
         };
         let fleet = self.slot_indexes.get_or_default(&key.service_id);
         if fleet.set_summary(key, summary) {
-            self.dirty
-                .services
-                .insert(ServiceId::from(&*key.service_id));
-            if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
-                self.uneven.insert(ServiceId::from(&*key.service_id));
+            let id = ServiceId::from(&*key.service_id);
+            if rebalance_settings(draft.world.cluster_spec()).is_some() {
+                self.uneven.insert(id.clone());
             }
+            self.dirty.services.insert(id);
         }
         if service.is_none() && fleet.summaries.is_empty() {
             self.slot_indexes.remove(&key.service_id);

@@ -114,6 +114,11 @@ pub(crate) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
     slot_key_on_node(service_id, slot, "")
 }
 
+/// Whether the scheduler has found no node for the task.
+pub(super) fn is_unschedulable(task: &Task) -> bool {
+    task.state() < TaskState::Assigned && task.verdict.is_some()
+}
+
 /// Whether the task has ended, or will never start.
 pub(super) fn is_finished(task: &Task) -> bool {
     task.is_terminal() || (!task.should_run() && task.state() < TaskState::Assigned)

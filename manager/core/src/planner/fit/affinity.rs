@@ -10,6 +10,7 @@ use skep_proto::v1::{Affinity, Node};
 use super::filter::TaskRequirements;
 use super::label::TopologyLabel;
 use super::usage::ClusterUsage;
+use crate::planner::collections::remove_member;
 use crate::planner::lookup::current_placement;
 use crate::state::World;
 
@@ -75,13 +76,7 @@ impl Affinities {
             freed.extend(self.of.keys().cloned());
         }
         for old in old {
-            let name = old.service.to_lowercase();
-            if let Some(ids) = self.about.get_mut(&name) {
-                ids.remove(service_id);
-                if ids.is_empty() {
-                    self.about.remove(&name);
-                }
-            }
+            remove_member(&mut self.about, &old.service.to_lowercase(), service_id);
         }
         for new in &rules {
             let ids = self.about.entry(new.service.to_lowercase()).or_default();
@@ -136,12 +131,9 @@ impl Affinities {
             let target = world.service_named(&rule.service).map(|s| s.id());
             let topology = TopologyLabel::parse(&rule.topology);
             let how = if rule.away { "away from" } else { "near" };
+            let suffix = format_topology_suffix(&rule.topology);
             rules.push(AffinityRule {
-                text: format!(
-                    "{how} {}{}",
-                    rule.service,
-                    format_topology_suffix(&rule.topology)
-                ),
+                text: format!("{how} {}{suffix}", rule.service),
                 about: rule.service.clone(),
                 away: rule.away,
                 preferred: rule.preferred,

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::names::GPU_KIND;
 use skep_proto::v1::{GenericResource, Node, TaskSpec};
 
+use crate::planner::collections::adjust_count_for_key;
+
 /// Requested amount of one kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GenericResourceRequest {
@@ -74,21 +76,19 @@ impl GenericResourceRequest {
         wants
     }
 
-    fn describe(&self) -> String {
-        match &self.amount {
-            RequestedAmount::Count(count) => format!("{count} {}", self.kind),
-            RequestedAmount::All => format!("all {}", self.kind),
-            RequestedAmount::These(ids, 0) => format!("{} {}", self.kind, ids.join(", ")),
-            RequestedAmount::These(ids, more) => {
-                format!("{} {} and {more} more", self.kind, ids.join(", "))
-            }
-        }
-    }
-
     fn shortfall(&self, missing: i64) -> ResourceShortfall {
+        let kind = self.kind.clone();
+        let wanted = match &self.amount {
+            RequestedAmount::Count(count) => format!("{count} {kind}"),
+            RequestedAmount::All => format!("all {kind}"),
+            RequestedAmount::These(ids, 0) => format!("{kind} {}", ids.join(", ")),
+            RequestedAmount::These(ids, more) => {
+                format!("{kind} {} and {more} more", ids.join(", "))
+            }
+        };
         ResourceShortfall {
-            wanted: self.describe(),
-            kind: self.kind.clone(),
+            wanted,
+            kind,
             missing,
         }
     }
@@ -121,37 +121,26 @@ impl GenericResourceRequest {
         let mut free: Vec<&str> = supply.names.iter().copied().filter(is_free).collect();
         // Some tasks hold a number of unnamed resources, from before the host had names for them.
         free.truncate(free.len().saturating_sub(i64_to_usize(counted)));
-        let names: Vec<&str> = match &self.amount {
-            RequestedAmount::Count(count) => {
-                let count = i64_to_usize(*count);
-                if free.len() < count {
-                    return Err(self.shortfall(usize_to_i64(count - free.len())));
-                }
-                free.into_iter().take(count).collect()
-            }
-            RequestedAmount::All if free.len() == supply.names.len() => free,
-            RequestedAmount::All => {
-                return Err(self.shortfall(usize_to_i64(supply.names.len() - free.len())));
-            }
-            RequestedAmount::These(ids, more) => {
-                let mut chosen = Vec::new();
-                for id in ids {
-                    let is = |name: &&str| *name == id || name.rsplit('=').next() == Some(id);
-                    match free.iter().copied().find(is) {
-                        Some(name) if !chosen.contains(&name) => chosen.push(name),
-                        _ => {}
-                    }
-                }
-                free.retain(|name| !chosen.contains(name));
-                chosen.extend(free.into_iter().take(i64_to_usize(*more)));
-                let wanted = ids.len().saturating_add(i64_to_usize(*more));
-                if chosen.len() < wanted {
-                    return Err(self.shortfall(usize_to_i64(wanted - chosen.len())));
-                }
-                chosen
-            }
+        let (ids, more) = match &self.amount {
+            RequestedAmount::Count(count) => (&[][..], i64_to_usize(*count)),
+            RequestedAmount::All => (&[][..], supply.names.len()),
+            RequestedAmount::These(ids, more) => (ids.as_slice(), i64_to_usize(*more)),
         };
-        Ok(given(0, names.into_iter().map(str::to_owned).collect()))
+        let mut chosen = Vec::new();
+        for id in ids {
+            let is = |name: &&str| *name == id || name.rsplit('=').next() == Some(id);
+            match free.iter().copied().find(is) {
+                Some(name) if !chosen.contains(&name) => chosen.push(name),
+                _ => {}
+            }
+        }
+        free.retain(|name| !chosen.contains(name));
+        chosen.extend(free.into_iter().take(more));
+        let wanted = ids.len().saturating_add(more);
+        if chosen.len() < wanted {
+            return Err(self.shortfall(usize_to_i64(wanted - chosen.len())));
+        }
+        Ok(given(0, chosen.into_iter().map(str::to_owned).collect()))
     }
 }
 
@@ -180,24 +169,6 @@ pub(crate) fn adjust_allocated_resources(
         if *of_kind == AllocatedResources::default() {
             taken.remove(&resource.kind);
         }
-    }
-}
-
-/// Returns `count` plus one; with a negative `sign`, minus one.
-pub(super) fn adjust_count(count: u32, sign: i64) -> u32 {
-    count.saturating_add_signed(if sign < 0 { -1 } else { 1 })
-}
-
-/// Adjusts the count of `key`, and removes its entry at zero.
-pub(super) fn adjust_count_for_key<K: Ord + Clone>(
-    counts: &mut BTreeMap<K, u32>,
-    key: &K,
-    sign: i64,
-) {
-    let count = counts.entry(key.clone()).or_default();
-    *count = adjust_count(*count, sign);
-    if *count == 0 {
-        counts.remove(key);
     }
 }
 

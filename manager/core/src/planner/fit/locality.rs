@@ -123,7 +123,8 @@ pub(crate) fn best_node_without_stale_copy(
     let fitting = world.nodes().filter(|node| fit(node).is_ok());
     let best = fitting.min_by_key(|node| load(node));
     best.map(|node| node.id().to_owned()).ok_or_else(|| {
-        RejectionCounts::from_results(world.nodes().map(|node| (&**node, fit(node))))
+        let nodes = world.nodes();
+        RejectionCounts::from_refusals(nodes.filter_map(|node| Some((&**node, fit(node).err()?))))
     })
 }
 

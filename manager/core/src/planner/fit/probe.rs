@@ -11,8 +11,8 @@ use super::affinity::Affinities;
 use super::collect_usage;
 use super::filter::TaskRequirements;
 use super::locality::{
-    AllowedNodes, allowed_nodes, best_node_without_stale_copy, may_stay_on_drained_node,
-    unplaceable_verdict,
+    AllowedNodes, NodesWithStaleCopies, allowed_nodes, best_node_without_stale_copy,
+    may_stay_on_drained_node, unplaceable_verdict,
 };
 use super::networks::{
     address_in_use_verdict, exhausted_network_verdict, requirements_with_encryption,
@@ -56,13 +56,18 @@ impl<'a> SchedulabilityChecker<'a> {
     pub fn why_unschedulable(&mut self, task: &Task) -> Option<Arc<Verdict>> {
         let (world, service, now) = (self.world, self.service, self.now);
         let (usage, affinities) = self.in_use.get_or_init(|| collect_usage(world, now));
+        let why_none_fits = |wants: &TaskRequirements, stale: &NodesWithStaleCopies| {
+            let fit = |node: &Node| wants.check_fit(node, usage.for_node(node.id()));
+            let tally = best_node_without_stale_copy(world, stale, fit, |_| 0).err()?;
+            Some(Arc::new(tally.into_verdict(wants, now, false)))
+        };
         let version = task.template_version;
         let template = self.templates.entry(version).or_insert_with(|| {
             let mut wants = requirements_with_encryption(world, service, version);
             wants.rules = affinities.rules_for(world, usage, &wants);
             TemplateFitCache {
                 no_address: exhausted_network_verdict(world, &wants, now).map(Arc::new),
-                no_node: unschedulable_verdict(world, usage, &wants, now).map(Arc::new),
+                no_node: why_none_fits(&wants, &NodesWithStaleCopies::new()),
                 wants,
             }
         });
@@ -76,11 +81,7 @@ impl<'a> SchedulabilityChecker<'a> {
         let home = match allowed_nodes(world, task) {
             AllowedNodes::On(node) => node,
             AllowedNodes::Anywhere => return template.no_node.clone(),
-            AllowedNodes::Avoiding(stale) => {
-                let fit = |node: &Node| wants.check_fit(node, usage.for_node(node.id()));
-                let tally = best_node_without_stale_copy(world, &stale, fit, |_| 0).err()?;
-                return Some(Arc::new(tally.into_verdict(wants, now, false)));
-            }
+            AllowedNodes::Avoiding(stale) => return why_none_fits(wants, &stale),
             AllowedNodes::Nowhere { reason, remedy } => {
                 return Some(Arc::new(unplaceable_verdict(reason, remedy, now)));
             }
@@ -89,30 +90,15 @@ impl<'a> SchedulabilityChecker<'a> {
             any_availability: may_stay_on_drained_node(world, task),
             ..wants.clone()
         };
-        let mut tally = RejectionCounts::default();
-        if let Some(home) = world.node(&home) {
-            match wants.check_fit(home, usage.for_node(home.id())) {
-                Ok(()) => return None,
-                Err(refused) => tally.add(home, refused),
+        let tally = match world.node(&home) {
+            Some(home) => {
+                let refused = wants.check_fit(home, usage.for_node(home.id())).err()?;
+                RejectionCounts::for_pinned_task(world, task, home, refused)
             }
-            tally.reject_all_except_home_node(world, task, home);
-        }
+            None => RejectionCounts::default(),
+        };
         Some(Arc::new(tally.into_verdict(wants, now, task.slot == 0)))
     }
-}
-
-/// Returns why tasks that may run on any node fit on none; `None` if they fit on one.
-fn unschedulable_verdict(
-    world: &World,
-    usage: &ClusterUsage,
-    wants: &TaskRequirements,
-    now: Nanos,
-) -> Option<Verdict> {
-    let nodes = world.nodes();
-    let tally = RejectionCounts::from_results(
-        nodes.map(|node| (&**node, wants.check_fit(node, usage.for_node(node.id())))),
-    );
-    (!tally.fits).then(|| tally.into_verdict(wants, now, false))
 }
 
 /// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it

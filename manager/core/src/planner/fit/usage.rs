@@ -8,9 +8,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::TaskRequirements;
-use super::generic::{
-    AllocationsByKind, adjust_allocated_resources, adjust_count, adjust_count_for_key,
-};
+use super::generic::{AllocationsByKind, adjust_allocated_resources};
+use crate::planner::collections::{adjust_count, adjust_count_for_key, remove_member};
 use crate::planner::lookup::status_applied_at;
 use crate::state::{Id, IdMap, Nanos, SECOND_NS};
 
@@ -152,8 +151,7 @@ impl NodeUsage {
 
 impl ClusterUsage {
     pub(crate) fn for_node(&self, node_id: &str) -> &NodeUsage {
-        let number = self.numbers.get(&Id::from(node_id));
-        number.map_or(&NOTHING, |n| self.for_node_index(*n))
+        self.for_node_index(self.lookup_node_index(node_id))
     }
 
     /// Returns the usage of the task's node without the task itself.
@@ -226,13 +224,13 @@ impl ClusterUsage {
     /// Returns the recorded failures of a template's tasks.
     pub(crate) fn template_failures(
         &self,
-        service: &str,
-        template: u64,
+        wants: &TaskRequirements,
     ) -> Option<&FailureTimesByNode> {
         if self.failures.is_empty() {
             return None;
         }
-        self.failures.get(&(service.into(), template))
+        let key = (Id::from(wants.service_id.as_str()), wants.template);
+        self.failures.get(&key)
     }
 
     /// Returns how many recent failures count against a node; 0 below `FAILURES_MIN`.
@@ -318,12 +316,7 @@ impl ClusterUsage {
         let spread = self.services.get_or_default(service);
         let before = spread.here.get(&number).copied().unwrap_or(0);
         let after = adjust_count(before, sign);
-        if let Some(nodes) = spread.levels.get_mut(&before) {
-            nodes.remove(&number);
-            if nodes.is_empty() {
-                spread.levels.remove(&before);
-            }
-        }
+        remove_member(&mut spread.levels, &before, &number);
         if after == 0 {
             spread.here.remove(&number);
         } else {

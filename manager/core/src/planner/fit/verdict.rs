@@ -44,8 +44,6 @@ pub(crate) fn single_refusal_verdict(
 /// Nodes' refusals of a task, grouped by reason as shown to users.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionCounts {
-    /// Whether a node would take the task.
-    pub fits: bool,
     nodes: u32,
     /// Sorted by the protobuf number of the filter.
     by_reason: BTreeMap<(i32, RefusalReason), RefusalCount>,
@@ -61,35 +59,32 @@ struct RefusalCount {
 }
 
 impl RejectionCounts {
-    /// Collects the answers of nodes: whether each would take the task.
-    pub fn from_results<'a>(
-        answers: impl Iterator<Item = (&'a Node, Result<(), RefusalReason>)>,
-    ) -> Self {
+    /// Counts the refusals of these nodes.
+    pub fn from_refusals<'a>(refusals: impl Iterator<Item = (&'a Node, RefusalReason)>) -> Self {
         let mut tally = Self::default();
-        for (node, answer) in answers {
-            match answer {
-                Ok(()) => tally.fits = true,
-                Err(refused) => tally.add(node, refused),
-            }
+        for (node, refused) in refusals {
+            tally.add_for_nodes(node, refused, 1);
         }
         tally
     }
 
-    pub fn add(&mut self, node: &Node, refused: RefusalReason) {
-        self.add_for_nodes(node, refused, 1);
-    }
-
-    /// Counts all nodes but `home`, which has the task's data, as refusals.
-    pub fn reject_all_except_home_node(&mut self, world: &World, task: &Task, home: &Node) {
-        let Some(other) = world.nodes().find(|node| node.id() != home.id()) else {
-            return;
+    /// Counts the refusal of `home`, the only node that the task may run on. Unless its service is
+    /// global, all other nodes refuse it because they lack its data.
+    pub fn for_pinned_task(
+        world: &World,
+        task: &Task,
+        home: &Node,
+        refused: RefusalReason,
+    ) -> Self {
+        let mut tally = Self::default();
+        tally.add_for_nodes(home, refused, 1);
+        let other = world.nodes().find(|node| node.id() != home.id());
+        let Some(other) = other.filter(|_| task.slot != 0) else {
+            return tally;
         };
-        if task.slot == 0 {
-            return;
-        }
         let mut volumes = world.volumes_of_task(task);
         let remedy = match volumes.find(|volume| current_node_id(volume) == Some(home.id())) {
-            // The notes on the volume name the ways on.
+            // The notes on the volume list the options.
             Some(_) if home.state() != NodeState::Ready || home.is_engine_unavailable() => {
                 String::new()
             }
@@ -105,7 +100,8 @@ impl RejectionCounts {
             remedy,
         };
         let others = world.node_count().saturating_sub(1);
-        self.add_for_nodes(other, refused, u32::try_from(others).unwrap_or(u32::MAX));
+        tally.add_for_nodes(other, refused, u32::try_from(others).unwrap_or(u32::MAX));
+        tally
     }
 
     /// Adds the refusal of `node`, which `nodes` nodes in all have in common.
@@ -119,22 +115,15 @@ impl RejectionCounts {
             "" => node.id().to_owned(),
             hostname => hostname.to_owned(),
         };
-        match self.by_reason.get_mut(&key) {
-            Some(count) => {
-                count.nodes = count.nodes.saturating_add(nodes);
-                if shortfall_amount(&refused) < shortfall_amount(&count.nearest) {
-                    count.nearest = refused;
-                    count.name = name();
-                }
-            }
-            None => {
-                let count = RefusalCount {
-                    nodes,
-                    nearest: refused,
-                    name: name(),
-                };
-                self.by_reason.insert(key, count);
-            }
+        let count = self.by_reason.entry(key).or_insert_with(|| RefusalCount {
+            nodes: 0,
+            nearest: refused.clone(),
+            name: name(),
+        });
+        count.nodes = count.nodes.saturating_add(nodes);
+        if shortfall_amount(&refused) < shortfall_amount(&count.nearest) {
+            count.nearest = refused;
+            count.name = name();
         }
     }
 
@@ -265,17 +254,13 @@ fn refusal_to_proto(wants: &TaskRequirements, count: RefusalCount) -> Refusal {
 /// Formats a refusal: `2 nodes short of 512 MiB memory (nearest n2: 128 MiB memory short)`
 fn format_refusal(refusal: &Refusal) -> String {
     let nodes = pluralise(refusal.nodes.into(), "node");
-    let Refusal {
-        reason,
-        nearest,
-        missing,
-        ..
-    } = refusal;
+    let reason = &refusal.reason;
     let colon = if reason.starts_with("constraint") {
         ":"
     } else {
         ""
     };
+    let (nearest, missing) = (&refusal.nearest, &refusal.missing);
     if missing.is_empty() {
         return format!("{nodes}{colon} {reason}");
     }

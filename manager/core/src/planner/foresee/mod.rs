@@ -53,9 +53,8 @@ pub fn simulate_changes(
     course.commit(changes.to_vec());
     course.run_planner();
     let first = course.world.clone();
-    let mut cut_short = false;
     let mut before: Option<World> = None;
-    loop {
+    let cut_short = loop {
         let wake_at = course.run_planner();
         if let Some(before) = before.take()
             && has_update_failed(&before, &course.world, service_id)
@@ -63,12 +62,11 @@ pub fn simulate_changes(
             // In a simulation an update fails only because a task fits on no node.
             // The forecast is to show that state, and not the rollback that follows.
             course.world = before;
-            break;
+            break false;
         }
         let reports = course.next_status_reports(service_id);
         if course.steps >= STEPS_MAX {
-            cut_short = true;
-            break;
+            break true;
         }
         if !reports.is_empty() {
             course.commit(reports);
@@ -77,9 +75,9 @@ pub fn simulate_changes(
             course.now = course.now.max(at);
             course.steps += 1;
         } else {
-            break;
+            break false;
         }
-    }
+    };
     SimulationResult {
         first,
         last: course.world,

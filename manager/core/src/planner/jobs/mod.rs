@@ -15,27 +15,11 @@ use super::draft::PlanDraft;
 use super::task_records::{NewTask, slot_key};
 use super::{DecisionReason, Planner};
 use crate::state::service::job;
-use tally::JobRunSlots;
+use tally::{JobRunSlots, JobRunTaskCounts};
 
 pub(super) use tally::RunsByJob;
 
-/// Task counts of one job run.
-#[derive(Debug, Clone, Copy, Default)]
-struct JobRunTaskCounts {
-    live: u64,
-    completed: u64,
-    failed: u64,
-}
-
 impl JobRunTaskCounts {
-    fn from_run_slots(tally: Option<&JobRunSlots>) -> Self {
-        tally.map_or_else(Self::default, |t| Self {
-            live: t.live.len() as u64,
-            completed: t.completed.len() as u64,
-            failed: t.failed.len() as u64,
-        })
-    }
-
     /// Returns how many tasks of a replicated job can be created now.
     fn creatable_task_count(self, service: &Service) -> u64 {
         let Some(spec) = &service.spec else { return 0 };
@@ -63,8 +47,8 @@ impl Planner {
                 return;
             }
             let runs = self.jobs.get(service.id());
-            let count =
-                JobRunTaskCounts::from_run_slots(runs.and_then(|r| r.slots_for_run(iteration)));
+            let slots = runs.and_then(|r| r.slots_for_run(iteration));
+            let count = slots.map(|slots| slots.counts).unwrap_or_default();
             let room = count.creatable_task_count(service);
             if room > 0 {
                 self.create_run_tasks(draft, service, iteration, room);

@@ -65,7 +65,7 @@ impl Planner {
         for iteration in &active {
             self.create_next_job_task(draft, service, key, *iteration);
         }
-        self.start_prepared_task(draft, key);
+        self.start_prepared_task(draft, service, key);
         self.reap_job_tasks(draft, service, key);
         self.update_run_states(draft, service, &active, key);
     }
@@ -101,7 +101,7 @@ impl Planner {
         let node = draft.world.node(&task.node_id).cloned();
         let unfit = self.dirty.unfit.remove(task.id());
         if let Some(because) = restart::task_loss_reason(task, node.as_deref(), service, unfit) {
-            self.stop_task(draft, task, TaskState::Shutdown, because);
+            self.shut_down_task(draft, task, because);
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::id::ServiceId;
 
+use crate::planner::collections::adjust_set;
 use crate::state::SlotKey;
 
 /// State of a slot in one job run.
@@ -20,50 +21,48 @@ pub(in crate::planner) enum SlotRunState {
     Gone,
 }
 
-/// Slots of one job run, by state.
+/// Numbers of a job run's slots in each state.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::planner) struct JobRunTaskCounts {
+    pub live: u64,
+    pub completed: u64,
+    pub failed: u64,
+}
+
+/// Slots that have a task record of one job run.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct JobRunSlots {
-    pub live: BTreeSet<SlotKey>,
-    pub completed: BTreeSet<SlotKey>,
-    pub failed: BTreeSet<SlotKey>,
-    gone: BTreeSet<SlotKey>,
+    used: BTreeSet<SlotKey>,
+    pub counts: JobRunTaskCounts,
 }
 
 impl JobRunSlots {
-    fn slots_in_state(&mut self, standing: SlotRunState) -> &mut BTreeSet<SlotKey> {
-        match standing {
-            SlotRunState::Live => &mut self.live,
-            SlotRunState::Completed => &mut self.completed,
-            SlotRunState::Failed => &mut self.failed,
-            SlotRunState::Gone => &mut self.gone,
-        }
-    }
-
-    /// Each slot with a task record of this job run is in one of these.
-    fn all_slot_sets(&self) -> [&BTreeSet<SlotKey>; 4] {
-        [&self.live, &self.completed, &self.failed, &self.gone]
+    /// Adds a slot in this state; with a negative `sign`, removes it.
+    fn adjust(&mut self, key: &SlotKey, state: SlotRunState, sign: i64) {
+        adjust_set(&mut self.used, key.clone(), sign);
+        let count = match state {
+            SlotRunState::Live => &mut self.counts.live,
+            SlotRunState::Completed => &mut self.counts.completed,
+            SlotRunState::Failed => &mut self.counts.failed,
+            SlotRunState::Gone => return,
+        };
+        *count = count.saturating_add_signed(sign);
     }
 
     /// Whether the slot has no task record of this job run.
     pub fn is_slot_free(&self, key: &SlotKey) -> bool {
-        self.all_slot_sets().iter().all(|set| !set.contains(key))
+        !self.used.contains(key)
     }
 
     /// Returns a slot of a replicated job before which none is free. Slots are used from the first
     /// one on, so that hardly ever one is free before the last one used.
     pub fn first_free_slot(&self) -> u64 {
-        let used: usize = self.all_slot_sets().iter().map(|set| set.len()).sum();
-        let last = self.all_slot_sets().into_iter().filter_map(BTreeSet::last);
-        let last = last.map(|key| key.slot).max().unwrap_or(0);
-        if u64::try_from(used) == Ok(last) {
+        let last = self.used.last().map_or(0, |key| key.slot);
+        if u64::try_from(self.used.len()) == Ok(last) {
             last + 1
         } else {
             1
         }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.all_slot_sets().iter().all(|set| set.is_empty())
     }
 }
 
@@ -85,15 +84,15 @@ impl JobRuns {
         if !same {
             for (iteration, standing) in old {
                 if let Some(tally) = self.runs.get_mut(&iteration) {
-                    tally.slots_in_state(standing).remove(key);
-                    if tally.is_empty() {
+                    tally.adjust(key, standing, -1);
+                    if tally.used.is_empty() {
                         self.runs.remove(&iteration);
                     }
                 }
             }
             for (iteration, standing) in &new {
                 let tally = self.runs.entry(*iteration).or_default();
-                tally.slots_in_state(*standing).insert(key.clone());
+                tally.adjust(key, *standing, 1);
             }
         }
         if !new.is_empty() {

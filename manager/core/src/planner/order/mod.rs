@@ -13,6 +13,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
 
+use super::collections::remove_member;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
 use super::task_records::new_task_status;
@@ -110,12 +111,8 @@ impl DependencyTracker {
     }
 
     fn ensure_task_counts(&mut self, world: &World, service_id: &str, name: &str) {
-        if let Some(census) = self.census.get(service_id)
-            && census.is_stale(world, service_id)
-        {
-            self.census.remove(service_id);
-        }
-        if !self.census.contains_key(service_id) {
+        let known = self.census.get(service_id);
+        if known.is_none_or(|census| census.is_stale(world, service_id)) {
             let census = ServiceTaskCounts::new(world, service_id);
             let ids = world.tasks_of_service(service_id).map(|t| t.id());
             self.homes
@@ -131,12 +128,7 @@ impl DependencyTracker {
         };
         self.dirty.remove(service_id);
         for name in gate.on {
-            if let Some(waiters) = self.waiters.get_mut(&name) {
-                waiters.remove(service_id);
-                if waiters.is_empty() {
-                    self.waiters.remove(&name);
-                }
-            }
+            remove_member(&mut self.waiters, &name, service_id);
         }
     }
 
@@ -391,10 +383,7 @@ impl Planner {
             first.condition().word(),
             first.timeout_ns / SECOND_NS
         );
-        loop {
-            let Some((since, task_id)) = self.order.oldest_waiting_task(service_id).cloned() else {
-                return;
-            };
+        while let Some((since, task_id)) = self.order.oldest_waiting_task(service_id).cloned() {
             let at: Nanos = since.saturating_add(first.timeout_ns);
             if at > draft.now {
                 self.dirty

@@ -31,7 +31,7 @@ fn last_node_or_task_change_at(world: &World, service: &Service) -> Nanos {
 impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
     pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &PlanDraft) {
-        if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+        if rebalance_settings(draft.world.cluster_spec()).is_some() {
             let ids = || draft.world.services().map(|s| ServiceId::from(s.id()));
             self.uneven.extend(ids());
             self.dirty.services.extend(ids());
@@ -57,7 +57,7 @@ impl Planner {
             return;
         }
         self.crowded.remove(service.id());
-        let Some(config) = rebalance_settings(draft.world.cluster().map(AsRef::as_ref)) else {
+        let Some(config) = rebalance_settings(draft.world.cluster_spec()) else {
             self.uneven.remove(service.id());
             return;
         };
@@ -66,9 +66,7 @@ impl Planner {
         let settled = fleet.is_some_and(|fleet| {
             fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
         });
-        let updating =
-            update_phase::started_at(service).is_some() || update_phase::is_paused(service);
-        if !settled || updating {
+        if !settled || update_phase::is_updating(service) {
             return;
         }
         if !is_service_imbalanced(&draft.world, service) {

@@ -7,7 +7,7 @@
 mod controller;
 mod imbalance;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
@@ -17,8 +17,9 @@ use super::depart::eviction_reason;
 use super::fit::filter::TaskRequirements;
 use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
-use super::fit::usage::ClusterUsage;
+use super::fit::usage::NodeUsage;
 use super::lookup::{current_placement, is_active_node};
+use super::settings::is_binpack;
 pub use crate::compat::planner_rebalance::*;
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
@@ -46,21 +47,19 @@ pub struct TaskMove {
 /// Returns why rebalancing moves no task of the service, now or ever.
 pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
-    let own = current_placement(service).map(|p| p.strategy());
-    let own = own.filter(|own| *own != PlacementStrategy::Unspecified);
-    let of_cluster = world.cluster_spec();
-    let strategy = own.or(of_cluster.map(|s| s.strategy()));
+    let strategy =
+        current_placement(service).map_or(PlacementStrategy::Unspecified, |p| p.strategy());
     let why = if spec.is_global() {
         "the service is global: each node has its own task"
     } else if spec.is_job() {
         "the service is a job: its tasks run to completion"
     } else if spec.stopped {
         "the service is stopped"
-    } else if strategy == Some(PlacementStrategy::Binpack) {
+    } else if is_binpack(world, strategy) {
         "its tasks are deliberately packed onto few nodes (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
         "its tasks have bind mounts or local volumes, whose data would not move with them"
-    } else if update_phase::started_at(service).is_some() || update_phase::is_paused(service) {
+    } else if update_phase::is_updating(service) {
         "the service has an update that is in progress or paused"
     } else {
         return None;
@@ -70,7 +69,7 @@ pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
 
 /// Returns moves for the tasks of `service` that should be on other nodes, at most `most` of
 /// them; 0 means as many as needed, up to [`MOVES_MAX`]. Empty when there is a [`rebalance_blocker`].
-pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<TaskMove> {
+pub fn plan_moves(world: &World, service: &Service, most: u64, _now: Nanos) -> Vec<TaskMove> {
     if rebalance_blocker(world, service).is_some() {
         return Vec::new();
     }
@@ -81,8 +80,7 @@ pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Ve
     let wants = requirements_with_encryption(world, service, service.template_version);
     let mut floor = TaskDistribution::new(world, service, &wants);
     // Planned moves take resources, too.
-    let mut usage = ClusterUsage::default();
-    let mut known: BTreeSet<String> = BTreeSet::new();
+    let mut usage: BTreeMap<usize, NodeUsage> = BTreeMap::new();
     let mut found = Vec::new();
     while u64::try_from(found.len()).unwrap_or(u64::MAX) < most {
         let Some((from, to)) = most_uneven_pair(&floor.seats) else {
@@ -92,12 +90,10 @@ pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Ve
         let (Some(source), Some(target)) = (node(from), node(to)) else {
             break;
         };
-        if known.insert(target.id().to_owned()) {
-            for task in world.tasks_on_node(target.id()) {
-                usage.sync_task(&task.id().into(), Some(&**task), now);
-            }
-        }
-        let used = usage.for_node(target.id());
+        let tasks = world.tasks_on_node(target.id()).map(|task| &**task);
+        let used = usage
+            .entry(to)
+            .or_insert_with(|| NodeUsage::from_tasks(tasks));
         if wants.check_fit(&target, used).is_err() {
             if let Some(seat) = floor.seats.get_mut(to) {
                 seat.open = false;
@@ -116,8 +112,11 @@ pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Ve
             to: node_display_name(&target),
             counts,
         });
-        let planned = simulate_task_on_node(&task, &target, &wants, found.len());
-        usage.sync_task(&planned.id().into(), Some(&planned), now);
+        used.add_task(&Task {
+            reservations: Some(wants.reserved),
+            host_ports: wants.host_ports.clone(),
+            ..Task::clone(&task)
+        });
     }
     found
 }
@@ -148,21 +147,6 @@ fn is_service_imbalanced(world: &World, service: &Service) -> bool {
         && most_uneven_pair(&TaskDistribution::new(world, service, &wants).seats).is_some()
 }
 
-/// Returns `task` as it would be on `target`.
-fn simulate_task_on_node(
-    task: &Task,
-    target: &Node,
-    wants: &TaskRequirements,
-    number: usize,
-) -> Task {
-    let mut planned = task.clone();
-    planned.meta.get_or_insert_default().id = format!("planned{number}");
-    planned.node_id = target.id().to_owned();
-    planned.reservations = Some(wants.reserved);
-    planned.host_ports.clone_from(&wants.host_ports);
-    planned
-}
-
 /// Nodes that a service may run on, and its tasks on each.
 struct TaskDistribution {
     nodes: Vec<Arc<Node>>,
@@ -186,27 +170,26 @@ impl TaskDistribution {
             ..NodeLoad::default()
         });
         let mut seats: Vec<NodeLoad> = seats.collect();
-        let places: std::collections::BTreeMap<&str, usize> =
+        let places: BTreeMap<&str, usize> =
             nodes.iter().enumerate().map(|(i, n)| (n.id(), i)).collect();
         let mut movable: Vec<Vec<Arc<Task>>> = vec![Vec::new(); nodes.len()];
         for task in world.tasks_of_service(service.id()) {
             if !task.is_live() || eviction_reason(world, service, task).is_some() {
                 continue;
             }
-            let Some(place) = places.get(task.node_id.as_str()) else {
+            let Some(&place) = places.get(task.node_id.as_str()) else {
                 continue;
             };
+            let (Some(seat), Some(tasks)) = (seats.get_mut(place), movable.get_mut(place)) else {
+                continue;
+            };
+            seat.count += 1;
             let mut others = world.tasks_in_slot(&SlotKey::for_task(task));
             let alone = !others.any(|t| t.id() != task.id() && t.is_live());
-            if let Some(seat) = seats.get_mut(*place) {
-                seat.count += 1;
-                let current = task.template_version == service.template_version;
-                if alone && current && task.state() == TaskState::Running {
-                    seat.movable += 1;
-                    if let Some(tasks) = movable.get_mut(*place) {
-                        tasks.push(task.clone());
-                    }
-                }
+            let current = task.template_version == service.template_version;
+            if alone && current && task.state() == TaskState::Running {
+                seat.movable += 1;
+                tasks.push(task.clone());
             }
         }
         for tasks in &mut movable {

@@ -7,31 +7,20 @@ use crate::state::{Nanos, SECOND_NS};
 const HIGH_NS_MIN: Nanos = 30 * SECOND_NS;
 /// Shorter time if tasks are busy to the full: more than one reading, which come every five seconds.
 const FULL_NS_MIN: Nanos = 4 * SECOND_NS;
-/// Maximum number of scaling windows for which replicas are kept, while load goes up and down.
-const WINDOWS_MAX: i64 = 4;
+/// Maximum number of times that the scale-down delay doubles, while load goes up and down.
+const DOUBLINGS_MAX: u32 = 2;
 
 /// Directions in which a service was scaled, and load that has not led to a change yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FlapDamper {
     /// Whether the last change added replicas.
     has_grown: Option<bool>,
     /// Time of the last change of direction.
     turned_at: Option<Nanos>,
-    windows: i64,
+    /// Number of times that the scale-down delay has doubled.
+    doublings: u32,
     high_since: Option<Nanos>,
     full_since: Option<Nanos>,
-}
-
-impl Default for FlapDamper {
-    fn default() -> Self {
-        Self {
-            has_grown: None,
-            turned_at: None,
-            windows: 1,
-            high_since: None,
-            full_since: None,
-        }
-    }
 }
 
 impl FlapDamper {
@@ -57,7 +46,7 @@ impl FlapDamper {
 
     /// Returns the time for which replicas are kept after load has asked for them.
     pub fn scale_down_delay_ns(&self, window_ns: Nanos) -> Nanos {
-        window_ns.saturating_mul(self.windows)
+        window_ns.saturating_mul(1_i64 << self.doublings)
     }
 
     /// Records a change of the number of replicas.
@@ -68,9 +57,9 @@ impl FlapDamper {
         if has_grown {
             // The replicas that were removed are needed again: soon, or after hours without a turn.
             if self.has_reversed_recently(at, window_ns, 6) {
-                self.windows = (self.windows * 2).min(WINDOWS_MAX);
+                self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
             } else if !self.has_reversed_recently(at, window_ns, 24) {
-                self.windows = (self.windows / 2).max(1);
+                self.doublings = self.doublings.saturating_sub(1);
             }
         }
         if self.has_grown.is_some() {

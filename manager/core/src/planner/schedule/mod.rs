@@ -109,16 +109,11 @@ impl Planner {
         for id in pinned {
             self.place_pinned_task(draft, &id);
         }
-        let mut order = self.groups_by_priority(draft, &dirty, &helped);
-        loop {
-            let next = match &mut order {
-                Some(order) => order.next(),
-                None => {
-                    let firsts = dirty.first().into_iter().chain(helped.keys().next());
-                    firsts.min().cloned()
-                }
-            };
-            let Some(group) = next else { break };
+        // No task group is in both collections.
+        let mut order: Vec<TaskGroup> = dirty.iter().chain(helped.keys()).cloned().collect();
+        let queue = &self.queue;
+        order.sort_by_cached_key(|group| (Reverse(queue.group_priority(group)), group.clone()));
+        for group in order {
             if draft.is_full() {
                 // Task groups that are left over are placed in the next decision.
                 dirty.extend(helped.into_keys());
@@ -126,31 +121,10 @@ impl Planner {
                 self.queue.dirty_groups = dirty;
                 return true;
             }
-            let only = helped.remove(&group);
-            let only = if dirty.remove(&group) { None } else { only };
-            self.place_group(draft, &group, only);
+            dirty.remove(&group);
+            self.place_group(draft, &group, helped.remove(&group));
         }
         looked || self.handle_unplaced_tasks(draft)
-    }
-
-    /// Returns the task groups by priority, highest first; `None` when all have the same priority.
-    fn groups_by_priority(
-        &mut self,
-        draft: &PlanDraft,
-        dirty: &BTreeSet<TaskGroup>,
-        helped: &BTreeMap<TaskGroup, Vec<usize>>,
-    ) -> Option<std::vec::IntoIter<TaskGroup>> {
-        if self.queue.prioritised.is_empty() {
-            return None;
-        }
-        let mut groups: Vec<(Reverse<i32>, TaskGroup)> = Vec::new();
-        let unlike = helped.keys().filter(|g| !dirty.contains(g));
-        for group in dirty.iter().chain(unlike) {
-            groups.push((Reverse(self.group_priority(draft, group)), group.clone()));
-        }
-        groups.sort();
-        let groups: Vec<TaskGroup> = groups.into_iter().map(|(_, group)| group).collect();
-        Some(groups.into_iter())
     }
 
     /// Handles the tasks that fit nowhere, once nothing else changes: preempts others for them if
@@ -176,12 +150,6 @@ impl Planner {
                 self.queue.retry_pinned_tasks(&draft.world, &concerned);
             }
         }
-    }
-
-    fn group_priority(&mut self, draft: &PlanDraft, group: &TaskGroup) -> i32 {
-        draft.service(&group.0).map_or(0, |service| {
-            self.cached_requirements(&service, group.1).priority
-        })
     }
 
     /// Returns those of the nodes `hopeful` that have room for the task group. Marks the group for a new
@@ -290,9 +258,7 @@ impl Planner {
             Ok(()) => self.assign_task(draft, &task, &node, number, &wants),
             Err(refused) => {
                 self.reserve_pinned_node(draft, &task, &wants, number);
-                let mut tally = RejectionCounts::default();
-                tally.add(&node, refused);
-                tally.reject_all_except_home_node(&draft.world, &task, &node);
+                let tally = RejectionCounts::for_pinned_task(&draft.world, &task, &node, refused);
                 let verdict = tally.into_brief_verdict(&wants, draft.now, task.slot == 0);
                 self.record_scheduling_failure(draft, &[task], &verdict);
             }
@@ -328,11 +294,11 @@ impl Planner {
     }
 
     fn build_unschedulable_verdict(&self, wants: &TaskRequirements, now: Nanos) -> Verdict {
-        let answers = self.usage.node_indexes_sorted_by_id().filter_map(|number| {
+        let refusals = self.usage.node_indexes_sorted_by_id().filter_map(|number| {
             let node = self.nodes.get(number)?;
-            Some((&**node, self.check_fit(wants, number)))
+            Some((&**node, self.check_fit(wants, number).err()?))
         });
-        RejectionCounts::from_results(answers).into_brief_verdict(wants, now, false)
+        RejectionCounts::from_refusals(refusals).into_brief_verdict(wants, now, false)
     }
 
     /// Returns the requirements of a template's tasks, cached while the service is unchanged.

@@ -43,9 +43,8 @@ pub(in crate::planner) type PlacementRulesKey = (Vec<String>, Vec<(String, Strin
 pub(in crate::planner) struct EligibleNodes {
     /// Cursor into the log of changed nodes, `NodeIndex::changes`.
     read: usize,
-    /// Index in `branches` of each node, whether or not it meets the requirements.
-    branch_of: Vec<Option<usize>>,
-    suits: Vec<bool>,
+    /// Index in `branches` of each node, and whether the node meets the requirements.
+    branch_of: Vec<Option<(usize, bool)>>,
     /// Groups of nodes, one for each combination of label values.
     pub branches: Vec<SpreadGroup>,
     by_labels: BTreeMap<Vec<String>, usize>,
@@ -61,11 +60,11 @@ pub(in crate::planner) struct SpreadGroup {
 impl EligibleNodes {
     /// Whether the node meets the requirements and is in this group of label values.
     pub fn is_in_spread_group(&self, number: usize, branch: usize) -> bool {
-        self.suits.get(number) == Some(&true) && self.spread_group_of(number) == Some(branch)
+        self.branch_of.get(number) == Some(&Some((branch, true)))
     }
 
     pub fn spread_group_of(&self, number: usize) -> Option<usize> {
-        self.branch_of.get(number).copied().flatten()
+        self.branch_of.get(number)?.map(|(branch, _)| branch)
     }
 
     fn update_node(
@@ -77,7 +76,6 @@ impl EligibleNodes {
     ) {
         if self.branch_of.len() <= number {
             self.branch_of.resize(number + 1, None);
-            self.suits.resize(number + 1, false);
         }
         if let Some(old) = self.spread_group_of(number)
             && let Some(branch) = self.branches.get_mut(old)
@@ -105,10 +103,7 @@ impl EligibleNodes {
             branch.nodes.insert(number);
         }
         if let Some(of) = self.branch_of.get_mut(number) {
-            *of = place.map(|(branch, _)| branch);
-        }
-        if let Some(suits) = self.suits.get_mut(number) {
-            *suits = place.is_some_and(|(_, suits)| suits);
+            *of = place;
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{ClusterSpec, NodeState, PlacementStrategy, Resources, Service, Task};
+use skep_proto::v1::{NodeState, Resources, Service, Task};
 
 use super::NodeScore;
 use super::nodes::{EligibleNodes, PlacementRulesKey, RANKED_MAX};
@@ -17,6 +17,7 @@ use super::tree::{CandidateHeap, NextCandidate, PreferenceTree};
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::filter::{RefusalReason, TaskRequirements};
 use crate::planner::fit::networks::encrypted_network_name;
+use crate::planner::settings::is_binpack;
 use crate::planner::{CHANGES_MAX, Planner};
 use crate::state::Nanos;
 use crate::state::seed::Rng;
@@ -30,6 +31,7 @@ struct PlacementPass {
     /// The only nodes to consider, because the tasks fit on no other; `None`: all nodes.
     only: Option<Vec<usize>>,
     binpack: bool,
+    now: Nanos,
     /// Number of tasks to place.
     tasks: usize,
     /// Random tie-breaker of each node, if there are few nodes.
@@ -72,7 +74,7 @@ impl Planner {
             }
             false
         });
-        let (mut look, mut tree, mut random) =
+        let (look, mut tree, mut random) =
             self.begin_placement(draft, group, &wants, only, tasks.len());
         let mut waiting = tasks.as_slice();
         while let Some((task, rest)) = waiting.split_first() {
@@ -89,8 +91,7 @@ impl Planner {
                 NextCandidate::Full => break,
                 NextCandidate::Ask(leaf) => {
                     self.nodes.sort_by_task_count(&mut self.usage);
-                    let (heap, takes) =
-                        self.rank_candidates(&mut look, &wants, leaf, draft.now, &mut random);
+                    let (heap, takes) = self.rank_candidates(&look, &wants, leaf, &mut random);
                     tree.set_leaf_candidates(leaf, heap, takes);
                 }
                 NextCandidate::Take(way, score) => {
@@ -103,8 +104,7 @@ impl Planner {
                         if self.check_fit(&wants, number).is_err() {
                             continue;
                         }
-                        let now =
-                            self.score_node(&wants, number, look.binpack, draft.now, score.tie);
+                        let now = self.score_node(&look, &wants, number, score.tie);
                         if now > score {
                             tree.reinsert_node(&way, now);
                             continue;
@@ -115,9 +115,8 @@ impl Planner {
                         Arc::make_mut(&mut wants).record_placement(&node);
                     }
                     waiting = rest;
-                    let again = self.check_capacity(&wants, number).is_ok().then(|| {
-                        self.score_node(&wants, number, look.binpack, draft.now, score.tie)
-                    });
+                    let has_room = self.check_capacity(&wants, number).is_ok();
+                    let again = has_room.then(|| self.score_node(&look, &wants, number, score.tie));
                     tree.record_placement(&way, again);
                 }
             }
@@ -174,8 +173,8 @@ impl Planner {
         let look = PlacementPass {
             key,
             only,
-            binpack: effective_strategy(draft.world.cluster_spec(), wants)
-                == PlacementStrategy::Binpack,
+            binpack: is_binpack(&draft.world, wants.strategy),
+            now: draft.now,
             tasks,
             ties,
         };
@@ -185,26 +184,19 @@ impl Planner {
     /// Returns a label group's ranked nodes, and how many tasks to place before ranking again.
     fn rank_candidates(
         &self,
-        look: &mut PlacementPass,
+        look: &PlacementPass,
         wants: &TaskRequirements,
         leaf: usize,
-        now: Nanos,
         random: &mut impl Rng,
     ) -> (CandidateHeap, usize) {
-        let (mut candidates, takes) = self.select_candidates(look, wants, leaf, now);
+        let (mut candidates, takes) = self.select_candidates(look, wants, leaf);
         candidates.sort_unstable();
         let mut heap = CandidateHeap::with_capacity(candidates.len());
         for number in candidates {
             let tie = look.ties.get(&number).copied();
             let tie = tie.unwrap_or_else(|| random.next_u64());
             if self.check_capacity(wants, number).is_ok() {
-                heap.push(Reverse(self.score_node(
-                    wants,
-                    number,
-                    look.binpack,
-                    now,
-                    tie,
-                )));
+                heap.push(Reverse(self.score_node(look, wants, number, tie)));
             }
         }
         (heap, takes)
@@ -217,7 +209,6 @@ impl Planner {
         look: &PlacementPass,
         wants: &TaskRequirements,
         leaf: usize,
-        now: Nanos,
     ) -> (Vec<usize>, usize) {
         let Some(class) = self.nodes.cached_eligible_nodes(&look.key) else {
             return (Vec::new(), usize::MAX);
@@ -240,7 +231,7 @@ impl Planner {
             // Assumes that the tasks are spread evenly over the label groups.
             (look.tasks / class.branches.len().max(1) + 1).max(CANDIDATES_MIN)
         };
-        let (found, all) = self.collect_fitting_nodes(class, wants, leaf, look.binpack, need, now);
+        let (found, all) = self.collect_fitting_nodes(look, class, wants, leaf, need);
         let takes = if all { usize::MAX } else { found.len() };
         (found, takes)
     }
@@ -249,23 +240,20 @@ impl Planner {
     /// `need` if there are that many, and whether these are all.
     fn collect_fitting_nodes(
         &self,
+        look: &PlacementPass,
         class: &EligibleNodes,
         wants: &TaskRequirements,
         leaf: usize,
-        binpack: bool,
         need: usize,
-        now: Nanos,
     ) -> (Vec<usize>, bool) {
-        let failures = self
-            .usage
-            .template_failures(&wants.service_id, wants.template);
+        let failures = self.usage.template_failures(wants);
         let mut found = Vec::with_capacity(need);
         // Nodes where tasks keep failing are used only if nothing else is left.
         let mut last = Vec::new();
         let mut take = |number: usize| {
             if class.is_in_spread_group(number, leaf) && self.check_capacity(wants, number).is_ok()
             {
-                if self.usage.recent_failure_count(failures, number, now) > 0 {
+                if self.usage.recent_failure_count(failures, number, look.now) > 0 {
                     last.push(number);
                 } else {
                     found.push(number);
@@ -274,7 +262,7 @@ impl Planner {
             found.len() >= need
         };
         let order = &self.nodes.order;
-        if binpack {
+        if look.binpack {
             let _ = order.iter().rev().any(|(_, n)| take(*n));
         } else if let Some(spread) = self.usage.service_spread(&wants.service_id) {
             let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
@@ -333,20 +321,17 @@ impl Planner {
 
     fn score_node(
         &self,
+        look: &PlacementPass,
         wants: &TaskRequirements,
         number: usize,
-        binpack: bool,
-        now: Nanos,
         tie: u64,
     ) -> NodeScore {
         let used = self.usage.for_node_index(number);
-        let failures = self
-            .usage
-            .template_failures(&wants.service_id, wants.template);
-        let failures = self.usage.recent_failure_count(failures, number, now);
+        let failures = self.usage.template_failures(wants);
+        let failures = self.usage.recent_failure_count(failures, number, look.now);
         let node = self.nodes.get(number);
         let unmet = node.map_or(0, |node| wants.count_unmet_preferences(node));
-        let (here, live) = if binpack {
+        let (here, live) = if look.binpack {
             let capacity = node.map(|n| *n.capacity()).unwrap_or_default();
             let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
             (free, u32::MAX - used.live)
@@ -412,17 +397,4 @@ fn reserved_permille(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) ->
         u64::try_from(share.min(1_000)).unwrap_or(1_000)
     };
     share(nano_cpus, capacity.nano_cpus).max(share(memory_bytes, capacity.memory_bytes))
-}
-
-/// Returns the service's own placement strategy, or the cluster's.
-fn effective_strategy(
-    cluster: Option<&ClusterSpec>,
-    wants: &TaskRequirements,
-) -> PlacementStrategy {
-    match wants.strategy {
-        PlacementStrategy::Unspecified => {
-            cluster.map_or(PlacementStrategy::Spread, |c| c.strategy())
-        }
-        own => own,
-    }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Task, TaskState, TaskStatus};
+use skep_proto::v1::{Task, TaskStatus};
 
 use super::queue::{ReservationOwner, TaskGroup};
 use super::victims::{VictimSearch, fits_empty_node, task_priority, victims_on_node};
@@ -175,12 +175,7 @@ impl Planner {
         };
         self.patch_task(draft, victim.id(), |patch| patch.status = Some(status));
         self.dirty.preempted.insert(victim.id().into());
-        self.stop_task(
-            draft,
-            victim,
-            TaskState::Shutdown,
-            TaskActionCause::Preempted,
-        );
+        self.shut_down_task(draft, victim, TaskActionCause::Preempted);
     }
 }
 

@@ -43,9 +43,7 @@ impl Planner {
                 && (volume.declared || !ignores_volume_locality(world))
         };
         let volume = world.volumes_of_task(task).find(is_local)?;
-        let failures = self
-            .usage
-            .template_failures(&wants.service_id, wants.template);
+        let failures = self.usage.template_failures(wants);
         let is_good = |node: &Node| {
             let number = self.usage.lookup_node_index(node.id());
             self.check_fit(wants, number).is_ok()

@@ -8,6 +8,7 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
+use crate::planner::collections::remove_member;
 use crate::planner::fit::locality::{AllowedNodes, allowed_nodes};
 use crate::planner::lookup::current_placement;
 use crate::state::{Id, IdMap, World};
@@ -47,7 +48,7 @@ pub(in crate::planner) struct PendingQueue {
     /// Nodes that the verdict of each group counts as kept for tasks of a higher priority.
     pub(super) kept: BTreeMap<TaskGroup, BTreeSet<usize>>,
     /// Priorities of services, except those with the default of 0.
-    pub(super) prioritised: BTreeMap<ServiceId, i32>,
+    prioritised: BTreeMap<ServiceId, i32>,
     /// Index of `prioritised` by priority.
     by_priority: BTreeSet<(i32, ServiceId)>,
     places: IdMap<QueuePosition>,
@@ -62,43 +63,33 @@ impl PendingQueue {
         }
         match self.places.remove(id) {
             Some(QueuePosition::Group(group, slot)) => {
-                if let Some(tasks) = self.groups.get_mut(&group) {
-                    tasks.remove(&(slot, id.clone()));
-                    if tasks.is_empty() {
-                        self.groups.remove(&group);
-                        self.dirty_groups.remove(&group);
-                        self.unplaced.remove(&group);
-                        self.kept.remove(&group);
-                    }
+                remove_member(&mut self.groups, &group, &(slot, id.clone()));
+                if !self.groups.contains_key(&group) {
+                    self.dirty_groups.remove(&group);
+                    self.unplaced.remove(&group);
+                    self.kept.remove(&group);
                 }
             }
             Some(QueuePosition::Node(node)) => {
                 self.dirty_pinned.remove(&**id);
-                if let Some(tasks) = self.pinned.get_mut(&node) {
-                    tasks.remove(&**id);
-                    if tasks.is_empty() {
-                        self.pinned.remove(&node);
-                    }
-                }
+                remove_member(&mut self.pinned, &node, &**id);
             }
             None => {}
         }
+        let Some(after) = after else { return };
         match &after {
-            Some(QueuePosition::Group(group, slot)) => {
+            QueuePosition::Group(group, slot) => {
                 let tasks = self.groups.entry(group.clone()).or_default();
                 tasks.insert((*slot, id.clone()));
                 self.dirty_groups.insert(group.clone());
             }
-            Some(QueuePosition::Node(node)) => {
+            QueuePosition::Node(node) => {
                 let tasks = self.pinned.entry(node.clone()).or_default();
                 tasks.insert(TaskId::from(&**id));
                 self.dirty_pinned.insert(TaskId::from(&**id));
             }
-            None => return,
         }
-        if let Some(after) = after {
-            self.places.insert(id.clone(), after);
-        }
+        self.places.insert(id.clone(), after);
     }
 
     /// Marks a task group for another placement attempt, if it still waits.
@@ -153,6 +144,10 @@ impl PendingQueue {
         }
     }
 
+    pub(super) fn group_priority(&self, group: &TaskGroup) -> i32 {
+        self.prioritised.get(&*group.0).copied().unwrap_or(0)
+    }
+
     /// Whether there may be tasks of a lower priority than this.
     pub(super) fn may_have_tasks_below_priority(&self, priority: i32) -> bool {
         let lowest = self.by_priority.first().map_or(0, |(lowest, _)| *lowest);
@@ -161,7 +156,7 @@ impl PendingQueue {
 
     /// Marks a task group that fits nowhere: tasks of a lower priority may make room for it.
     pub(super) fn mark_for_preemption(&mut self, group: &TaskGroup) {
-        let priority = self.prioritised.get(&*group.0).copied().unwrap_or(0);
+        let priority = self.group_priority(group);
         if self.may_have_tasks_below_priority(priority) {
             self.pushing.insert((Reverse(priority), group.clone()));
         }

@@ -28,8 +28,9 @@ pub(super) struct PreferenceTree {
     children: Vec<PreferenceTree>,
     /// Children with room, sorted by number of tasks, then by tie-breaker.
     open: BTreeSet<(u32, u64, usize)>,
-    ties: Vec<u64>,
-    labels: Vec<String>,
+    /// Tie-breaker among siblings, and the label value that tells this subtree from them.
+    tie: u64,
+    label: String,
     /// Index of the label group in its node class; leaves only.
     leaf: Option<usize>,
     heap: Option<CandidateHeap>,
@@ -42,13 +43,11 @@ impl PreferenceTree {
     /// tie-breakers.
     pub fn new(leaves: &[Leaf], tasks: &[u32], mut tie: impl FnMut() -> u64) -> Self {
         let mut root = Self::default();
-        let mut order: Vec<usize> = (0..leaves.len()).collect();
-        order.sort_by_key(|i| leaves.get(*i).map(|leaf| &leaf.labels));
-        for i in order {
-            if let Some(leaf) = leaves.get(i) {
-                let tasks = tasks.get(i).copied().unwrap_or(0);
-                root.insert_leaf(&leaf.labels, i, tasks, &mut tie);
-            }
+        let mut order: Vec<(usize, &Leaf)> = leaves.iter().enumerate().collect();
+        order.sort_by(|(_, a), (_, b)| a.labels.cmp(&b.labels));
+        for (i, leaf) in order {
+            let tasks = tasks.get(i).copied().unwrap_or(0);
+            root.insert_leaf(&leaf.labels, i, tasks, &mut tie);
         }
         root.sort_branches();
         root
@@ -67,10 +66,12 @@ impl PreferenceTree {
             return;
         };
         // Branches are sorted, so a label that differs from the last child's starts a new child.
-        if self.labels.last() != Some(first) {
-            self.labels.push(first.clone());
-            self.children.push(Self::default());
-            self.ties.push(tie());
+        if self.children.last().is_none_or(|last| last.label != *first) {
+            self.children.push(Self {
+                tie: tie(),
+                label: first.clone(),
+                ..Self::default()
+            });
         }
         if let Some(child) = self.children.last_mut() {
             child.insert_leaf(rest, leaf, tasks, tie);
@@ -80,8 +81,7 @@ impl PreferenceTree {
     fn sort_branches(&mut self) {
         for (i, child) in self.children.iter_mut().enumerate() {
             child.sort_branches();
-            let tie = self.ties.get(i).copied().unwrap_or(0);
-            self.open.insert((child.tasks, tie, i));
+            self.open.insert((child.tasks, child.tie, i));
         }
     }
 
@@ -159,11 +159,10 @@ impl PreferenceTree {
             }
             return;
         };
-        let tie = self.ties.get(i).copied().unwrap_or(0);
         if let Some(child) = self.children.get_mut(i) {
-            self.open.remove(&(child.tasks, tie, i));
+            self.open.remove(&(child.tasks, child.tie, i));
             child.record_placement(rest, again);
-            self.open.insert((child.tasks, tie, i));
+            self.open.insert((child.tasks, child.tie, i));
         }
     }
 }

@@ -56,8 +56,7 @@ impl VictimSearch {
         node: &Node,
         victims: &[Arc<Task>],
     ) {
-        let used = self.later.remove(&number);
-        let mut used = used.unwrap_or_else(|| usage_without_stopping_tasks(draft, node.id()));
+        let mut used = self.projected_usage(draft, number, node);
         for victim in victims {
             used.remove_task(victim);
         }

@@ -80,15 +80,11 @@ impl Planner {
         progress: &RolloutProgress,
     ) -> bool {
         let back = status.state() == State::RollbackStarted;
+        // Nobody would resume an automatic update. One that woke its service would keep it awake
+        // without a task that works.
+        let cannot_pause = is_auto_update_in_progress(service) || was_woken_for_update(service);
         let action = match config.failure_action() {
-            // Nobody watches the update, so nobody would resume it.
-            FailureAction::Pause if !back && is_auto_update_in_progress(service) => {
-                FailureAction::Rollback
-            }
-            // Paused, it would keep the service awake without a task that works.
-            FailureAction::Pause if !back && was_woken_for_update(service) => {
-                FailureAction::Rollback
-            }
+            FailureAction::Pause if !back && cannot_pause => FailureAction::Rollback,
             action => action,
         };
         let failures = progress.failure_count(status);

@@ -47,11 +47,8 @@ impl Planner {
             return;
         };
         let behind = fleet.outdated.len() + fleet.unreachable.len();
-        let Some(status) = service
-            .update_status
-            .clone()
-            .filter(|_| is_updating(service))
-        else {
+        let status = service.update_status.clone();
+        let Some(status) = status.filter(|_| is_updating(service)) else {
             if behind > 0 {
                 self.begin_update(draft, service, behind);
             }
@@ -77,8 +74,8 @@ impl Planner {
         if self.advance_canaries(draft, service, &config, &status, &progress) {
             return;
         }
-        if status.done != progress.finished_slots_rounded(&status) {
-            let done = progress.finished_slots_rounded(&status);
+        let done = progress.finished_slots_rounded(&status);
+        if status.done != done {
             self.set_update_status(draft, service, UpdateStatus { done, ..status });
             return;
         }
@@ -117,16 +114,13 @@ impl Planner {
         let live = draft.live_tasks(key);
         let start_first = order == UpdateOrder::StartFirst
             && live.iter().any(|t| t.state() == TaskState::Running);
-        let mut new = NewTask::new(
-            service.template_version,
-            TaskState::Ready,
-            TaskActionCause::Update,
-        );
+        let template = service.template_version;
+        let mut new = NewTask::new(template, TaskState::Ready, TaskActionCause::Update);
         if start_first {
             new.desired = TaskState::Running;
         } else {
             for task in &live {
-                self.stop_task(draft, task, TaskState::Shutdown, TaskActionCause::Update);
+                self.shut_down_task(draft, task, TaskActionCause::Update);
             }
         }
         self.create_task(draft, service, key, new);

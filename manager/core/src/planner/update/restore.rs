@@ -39,12 +39,7 @@ impl Planner {
                 continue;
             }
             for task in &live {
-                self.stop_task(
-                    draft,
-                    task,
-                    TaskState::Shutdown,
-                    TaskActionCause::UpdatePaused,
-                );
+                self.shut_down_task(draft, task, TaskActionCause::UpdatePaused);
             }
             let new = NewTask::new(template, TaskState::Ready, TaskActionCause::UpdatePaused);
             self.create_task(draft, service, key, new);

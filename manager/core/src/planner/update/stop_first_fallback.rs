@@ -3,11 +3,12 @@
 //! reservations. Applied only if the new task fits once the old one has stopped.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::TaskState;
+use skep_proto::v1::{Service, TaskState};
 
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::is_task_outdated;
 use crate::planner::fit::networks::requirements_with_encryption;
+use crate::planner::task_records::is_unschedulable;
 use crate::planner::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 use crate::state::update_phase::started_at;
@@ -16,23 +17,19 @@ impl Planner {
     pub(in crate::planner) fn fall_back_to_stop_first(
         &mut self,
         draft: &mut PlanDraft,
+        service: &Service,
         key: &SlotKey,
     ) {
-        let Some(service) = draft.service(&key.service_id) else {
-            return;
-        };
-        if started_at(&service).is_none() {
+        if started_at(service).is_none() {
             return;
         }
         let live = draft.live_tasks(key);
         let [old, new] = live.as_slice() else {
             return;
         };
-        let wants = requirements_with_encryption(&draft.world, &service, service.template_version);
-        let waits = new.template_version == service.template_version
-            && new.state() < TaskState::Assigned
-            && new.verdict.is_some();
-        if !waits || !is_task_outdated(&draft.world, &service, &wants, old) {
+        let wants = requirements_with_encryption(&draft.world, service, service.template_version);
+        let waits = new.template_version == service.template_version && is_unschedulable(new);
+        if !waits || !is_task_outdated(&draft.world, service, &wants, old) {
             return;
         }
         let Some(node) = draft.world.node(&old.node_id).cloned() else {
@@ -43,7 +40,7 @@ impl Planner {
         if wants.check_fit(&node, &without_old).is_err() {
             return;
         }
-        self.stop_task(draft, old, TaskState::Shutdown, TaskActionCause::MakesRoom);
+        self.shut_down_task(draft, old, TaskActionCause::MakesRoom);
         // The new task starts after the old one has stopped, as with stop-first.
         self.patch_task(draft, new.id(), |patch| patch.set_desired(TaskState::Ready));
     }

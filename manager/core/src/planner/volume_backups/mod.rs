@@ -20,6 +20,7 @@ use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::PlanDraft;
+use super::settings::has_backup_destination;
 use super::task_records::slot_key_on_node;
 use crate::state::backup::{cluster_backup_schedule, next_attempt_at, next_due_time};
 use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on_node};
@@ -345,11 +346,7 @@ impl Planner {
         if wanted.is_empty() && service.volume_backups.is_empty() {
             return;
         }
-        let has_place = draft
-            .world
-            .cluster()
-            .and_then(|c| cluster_backup_schedule(c))
-            .is_some();
+        let has_place = has_backup_destination(&draft.world);
         let fleet = self.slot_indexes.get(&service_id.into());
         let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
         let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();

@@ -90,7 +90,8 @@ impl Planner {
                 TaskRequirements::clone(&wants)
             });
             let shunned = last.map_or("", |last| last.to_node_id.as_str());
-            let demand = GroupRequirements::new(wants, &self.usage);
+            let usage = &self.usage;
+            let demand = GroupRequirements { wants, usage };
             match demand.best_node(world, &group, source.id(), shunned) {
                 Ok(target) => {
                     let subject = format!("{}.{}", volume.name, world.version());

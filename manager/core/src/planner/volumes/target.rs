@@ -48,8 +48,8 @@ pub(crate) type BestRejectedCandidate = Option<(String, MoveBlocker)>;
 
 /// Requirements of a group's services, and what is in use on each node.
 pub(crate) struct GroupRequirements<'a> {
-    wants: Vec<TaskRequirements>,
-    usage: &'a ClusterUsage,
+    pub wants: Vec<TaskRequirements>,
+    pub usage: &'a ClusterUsage,
 }
 
 impl VolumeGroup {
@@ -175,7 +175,8 @@ impl VolumeGroup {
             wants.rules = affinities.rules_for(world, &usage, &wants);
             wants
         });
-        with(GroupRequirements::new(wants, &usage))
+        let usage = &usage;
+        with(GroupRequirements { wants, usage })
     }
 
     /// Returns why the node cannot take the group; `None` if it can.
@@ -193,19 +194,14 @@ impl VolumeGroup {
     }
 }
 
-impl<'a> GroupRequirements<'a> {
-    pub(in crate::planner) fn new(wants: Vec<TaskRequirements>, usage: &'a ClusterUsage) -> Self {
-        Self { wants, usage }
-    }
-
+impl GroupRequirements<'_> {
     fn find_blocker(&self, group: &VolumeGroup, node: &Node) -> Option<MoveBlocker> {
+        use MoveBlocker::{Busy, Unsuitable};
         if node.availability() != Availability::Active {
-            return Some(MoveBlocker::Unsuitable(
-                "the node is paused or drained".to_owned(),
-            ));
+            return Some(Unsuitable("the node is paused or drained".to_owned()));
         }
         if node.state() == NodeState::Down {
-            return Some(MoveBlocker::Unsuitable("the node is down".to_owned()));
+            return Some(Unsuitable("the node is down".to_owned()));
         }
         let refusal = |fit: &dyn Fn(&TaskRequirements) -> Result<(), RefusalReason>| {
             let mut all = self.wants.iter();
@@ -215,20 +211,17 @@ impl<'a> GroupRequirements<'a> {
             wants.check_constraints(node)?;
             wants.check_permissions(node)
         }) {
-            return Some(MoveBlocker::Unsuitable(why));
+            return Some(Unsuitable(why));
         }
         if node.state() != NodeState::Ready {
-            return Some(MoveBlocker::Busy("the node is not connected".to_owned()));
+            return Some(Busy("the node is not connected".to_owned()));
         }
         if let Some(error) = node.engine_error() {
-            return Some(MoveBlocker::Busy(format!(
-                "its engine cannot be used: {error}"
-            )));
+            return Some(Busy(format!("its engine cannot be used: {error}")));
         }
-        if let Some(why) =
-            refusal(&|wants| wants.check_capacity(node, self.usage.for_node(node.id())))
-        {
-            return Some(MoveBlocker::Busy(why));
+        let used = self.usage.for_node(node.id());
+        if let Some(why) = refusal(&|wants| wants.check_capacity(node, used)) {
+            return Some(Busy(why));
         }
         let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on_node(node.id()) {
             // A current copy is in question only if it is lost.

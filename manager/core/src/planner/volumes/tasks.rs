@@ -115,7 +115,7 @@ impl Planner {
             if task.is_live()
                 && let Some(because) = stop_reason_from_volumes(&draft.world, &task)
             {
-                self.stop_task(draft, &task, TaskState::Shutdown, because);
+                self.shut_down_task(draft, &task, because);
                 stopped = Some((task, because));
             }
         }
