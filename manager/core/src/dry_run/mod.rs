@@ -133,7 +133,6 @@ fn add_task_actions(
         node.map_or(node_id, |n| resolve::node_name(n)).to_owned()
     };
     let keys: BTreeSet<&SlotKey> = old.keys().chain(new.keys()).collect();
-    let mut rolling = false;
     for key in keys {
         let (before, after) = (old.get(key), new.get(key));
         let action = match (before, after) {
@@ -144,7 +143,7 @@ fn add_task_actions(
             (None, _) => Action::Create,
         };
         let later = after.is_some_and(|a| !first.contains(a.id()));
-        rolling |= later;
+        response.rolling |= later;
         let Some(task) = after.or(before) else {
             continue;
         };
@@ -162,7 +161,6 @@ fn add_task_actions(
             },
         });
     }
-    response.rolling = rolling;
     let more = response.tasks.len().saturating_sub(TASKS_SHOWN_MAX);
     if more > 0 {
         response.tasks.truncate(TASKS_SHOWN_MAX);

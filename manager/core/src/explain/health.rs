@@ -131,11 +131,12 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     notes.extend(failure.map(plain_note));
     if lacks {
         notes.extend(live.iter().filter_map(|task| not_running_note(world, task)));
-        notes.extend(terminated_slot_notes(world, service, now));
+        let terminated = terminated_slot_notes(world, service, now);
+        notes.extend(terminated.into_iter().map(plain_note));
     }
     notes.extend(crashes);
     let name = service.name();
-    let mut notes: Vec<String> = merge_notes(notes).into_iter().map(|n| n.text).collect();
+    let mut notes = merge_notes(notes);
     notes.truncate(CAUSES_MAX);
     if lacks {
         notes.push(format!("run skep explain {name} for details"));

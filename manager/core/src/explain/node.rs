@@ -7,7 +7,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, TaskState};
 
-use super::note::{NAMED_MAX, Note, plain_note};
+use super::note::NAMED_MAX;
 use super::volume::notes_for_node;
 use crate::planner::absent::{absence_tracking_period, mass_outage_size, node_down_since};
 use crate::planner::settings::{is_down_worker, node_removal_timeout};
@@ -96,16 +96,14 @@ pub fn stale_leader_state_problem(world: &World) -> Option<Problem> {
     })
 }
 
-pub(super) fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
-    let nodes = nodes_of_tasks(world, live);
-    let notes = nodes.iter().filter_map(|node| {
+pub(super) fn node_notes(nodes: &[Node], now: Nanos) -> impl Iterator<Item = String> {
+    nodes.iter().filter_map(move |node| {
         let name = node_display_name(node);
-        Some(plain_note(match node.state() {
+        Some(match node.state() {
             NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
             _ => format!("{name} {}", unknown_node_state_note(node, now)?),
-        }))
-    });
-    notes.collect()
+        })
+    })
 }
 
 /// Returns a note on a node whose state is uncertain.

@@ -27,7 +27,7 @@ pub(super) fn task_note(task: &Task, text: String) -> Note {
 }
 
 /// Merges notes with the same text into one that names the tasks.
-pub(super) fn merge_notes(notes: Vec<Note>) -> Vec<Note> {
+pub(super) fn merge_notes(notes: Vec<Note>) -> Vec<String> {
     let mut order: Vec<String> = Vec::new();
     let mut who: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for note in notes {
@@ -39,9 +39,9 @@ pub(super) fn merge_notes(notes: Vec<Note>) -> Vec<Note> {
     let fold = |text: String| {
         let names = who.remove(&text).unwrap_or_default();
         if names.is_empty() {
-            return plain_note(text);
+            return text;
         }
-        plain_note(format!("{}: {text}", join_names(&names, NAMED_MAX)))
+        format!("{}: {text}", join_names(&names, NAMED_MAX))
     };
     order.into_iter().map(fold).collect()
 }

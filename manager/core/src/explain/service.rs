@@ -42,10 +42,7 @@ pub(super) fn summarise_service(
     service: &Service,
     live: &[Arc<Task>],
 ) -> ServiceSummary {
-    let is_down = |id: &str| {
-        let node = world.node(id);
-        node.is_some_and(|n| n.state() == NodeState::Down)
-    };
+    let is_down = |id: &str| world.node(id).is_some_and(|n| n.state() == NodeState::Down);
     let runs = |t: &&Arc<Task>| t.state() == TaskState::Running && !is_down(&t.node_id);
     let unconfirmed = count_u64(live.iter().filter(|t| is_task_status_stale(world, t)));
     let running = count_u64(live.iter().filter(runs)).saturating_sub(unconfirmed);
@@ -123,16 +120,17 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     }
     let of_volumes = notes_for_service(world, service, &live, now);
     notes.extend(of_volumes.into_iter().map(plain_note));
-    notes = merge_notes(notes);
+    let mut notes = merge_notes(notes);
     notes.extend(terminated_slot_notes(world, service, now));
-    notes.extend(node_notes(world, &live, now));
+    let nodes = nodes_of_tasks(world, &live);
+    notes.extend(node_notes(&nodes, now));
     Explanation {
         service: Some((**service).clone()),
-        nodes: nodes_of_tasks(world, &live),
+        nodes,
         tasks: live.iter().map(|t| (**t).clone()).collect(),
         desired: sum.desired,
         running: sum.running,
-        notes: notes.into_iter().map(|n| n.text).collect(),
+        notes,
         headline: sum.headline,
         ..Explanation::default()
     }
@@ -225,13 +223,13 @@ pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Ve
 }
 
 /// Returns notes on slots whose task has ended and is not restarted.
-pub(super) fn terminated_slot_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
-    let policy = current_restart_policy(service);
-    let mut notes = Vec::new();
+pub(super) fn terminated_slot_notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
     // Jobs have notes per run instead.
     if service.is_job() {
-        return notes;
+        return Vec::new();
     }
+    let policy = current_restart_policy(service);
+    let mut notes = Vec::new();
     for key in world.slots_of_service(service.id()) {
         let records = slot_tasks_oldest_first(world, key);
         let is_idle = !records.iter().any(|t| t.is_live());
@@ -263,8 +261,9 @@ pub(crate) fn no_ready_task_reason(world: &World, service: &Service, now: Nanos)
         return None;
     }
     let note = live.iter().find_map(|task| not_running_note(world, task));
-    let note = note.or_else(|| terminated_slot_notes(world, service, now).pop());
-    Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
+    let text = note.map(|note| note.text);
+    let text = text.or_else(|| terminated_slot_notes(world, service, now).pop());
+    Some(text.unwrap_or_else(|| "no task became ready".to_owned()))
 }
 
 /// Returns a note on a sleeping service whose last start failed.

@@ -24,7 +24,7 @@ use crate::text::{describe_outcome, format_duration, node_display_name};
 
 pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let service = world.service(&task.service_id);
-    let tasks = vec![task.clone()];
+    let nodes = nodes_of_tasks(world, std::slice::from_ref(task));
     let error = task.status.as_ref().map_or("", |s| s.error.as_str());
     let mut headline = format!("{} is {}", task.short_name(), task.state().word());
     if let Some(node) = world.node(&task.node_id) {
@@ -37,36 +37,33 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
     match service {
         Some(service) if task.is_live() => {
             let mut probe = SchedulabilityChecker::new(world, service, now);
-            notes.extend(task_notes(&mut probe, &OnceCell::new(), task));
+            let own = task_notes(&mut probe, &OnceCell::new(), task);
+            notes.extend(own.into_iter().map(|note| note.text));
             let mounted = world.volumes_of_task(task);
-            let texts = mounted.flat_map(|v| volume::notes_for_volume(world, v, now));
-            notes.extend(texts.map(plain_note));
+            notes.extend(mounted.flat_map(|v| volume::notes_for_volume(world, v, now)));
         }
         Some(service) => {
-            let key = SlotKey::for_task(task);
-            let next = slot_tasks_oldest_first(world, &key)
-                .into_iter()
-                .rfind(|t| t.is_live());
-            notes.push(plain_note(match next {
+            let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
+            notes.push(match records.iter().rfind(|t| t.is_live()) {
                 Some(next) => {
                     let (id, state) = (next.id(), next.state().word());
                     format!("replaced by task {id}, which is {state}")
                 }
                 None => format!("no task has replaced it in {}", service.name()),
-            }));
+            });
         }
-        None => notes.push(plain_note("its service was removed".to_owned())),
+        None => notes.push("its service was removed".to_owned()),
     }
-    notes.extend(node_notes(world, &tasks, now));
+    notes.extend(node_notes(&nodes, now));
     Explanation {
         service: service.map(|s| (**s).clone()),
-        nodes: nodes_of_tasks(world, &tasks),
+        nodes,
         tasks: vec![(**task).clone()],
         desired: 1,
         running: u64::from(
             task.state() == TaskState::Running && !is_task_status_stale(world, task),
         ),
-        notes: notes.into_iter().map(|n| n.text).collect(),
+        notes,
         headline,
         ..Explanation::default()
     }

@@ -1,4 +1,4 @@
-//! Explains where the data of volumes is, what keeps tasks from it, and the ways on.
+//! Explains where the data of volumes is, what keeps tasks from it, and what can be done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -202,6 +202,7 @@ pub(super) fn explain_volume(world: &World, volume: &SwarmVolume, now: Nanos) ->
         (kind, None) => format!("volume {name} is {}", kind.word()),
     };
     let mut problems = Vec::from_iter(volume_problem(world, volume, now));
+    // The notes of the explanation include those of the problem.
     for problem in &mut problems {
         problem.notes.clear();
     }

@@ -10,8 +10,8 @@ use skep_proto::v1::{Problem, Service, ServiceSpec};
 use super::backups::describe_failure;
 use super::note::NAMED_MAX;
 use crate::planner::fit::is_eligible_node;
+use crate::planner::settings::has_backup_destination;
 use crate::planner::volume_backups::{SlotVolume, service_volumes, volumes_to_back_up};
-use crate::state::backup::cluster_backup_schedule;
 use crate::state::service::{SLOT_BACKUPS_MAX, count_backed_up_volumes};
 use crate::state::{Nanos, SlotKey, World};
 use crate::text::join_names;
@@ -20,18 +20,9 @@ use crate::text::join_names;
 pub(crate) const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *\" --backup-to /srv/backup \
                       --backup-recipient age1…";
 
-/// Whether the swarm has no place for backups, although they are asked for.
-fn lacks_destination(world: &World, is_wanted: bool) -> bool {
-    is_wanted
-        && world
-            .cluster()
-            .and_then(|found| cluster_backup_schedule(found))
-            .is_none()
-}
-
-/// Returns the warning for who asks for backups that nothing will write; `None` if they are written.
+/// Returns the warning about requested backups that nothing will write; `None` if they are written.
 pub(crate) fn missing_destination_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
-    lacks_destination(world, !spec.volume_backups.is_empty()).then(|| {
+    (!spec.volume_backups.is_empty() && !has_backup_destination(world)).then(|| {
         format!(
             "the volumes of {} are not backed up yet, because the swarm has no backup \
              destination; an administrator can set one: {REMEDY}",
@@ -40,8 +31,8 @@ pub(crate) fn missing_destination_warning(world: &World, spec: &ServiceSpec) -> 
     })
 }
 
-/// Returns the warning for who asks for more backups than a service can have, with its nodes as they are
-/// now; `None` if it can have them.
+/// Returns the warning about a spec with more backups than a service can have, given the current
+/// nodes; `None` if it can have them.
 pub(crate) fn backup_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     let on = |nodes: usize| count_backed_up_volumes(spec).saturating_mul(nodes);
     let mut asked = count_backed_up_volumes(spec);
@@ -96,7 +87,7 @@ fn backup_limit_message_for_service(world: &World, service: &Service) -> Option<
 pub(super) fn volume_backup_problems(world: &World, now: Nanos) -> Vec<Problem> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     let services: Vec<&str> = world.services().filter(asks).map(|s| s.name()).collect();
-    if lacks_destination(world, !services.is_empty()) {
+    if !services.is_empty() && !has_backup_destination(world) {
         return vec![Problem {
             about: "backups of volumes".to_owned(),
             what: format!(
@@ -135,11 +126,9 @@ pub(super) fn volume_backup_notes(
     service: &Arc<Service>,
     now: Nanos,
 ) -> Vec<String> {
-    if lacks_destination(world, !service.volume_backups.is_empty()) {
-        let specs = service.spec.iter();
-        return specs
-            .filter_map(|spec| missing_destination_warning(world, spec))
-            .collect();
+    if !service.volume_backups.is_empty() && !has_backup_destination(world) {
+        let spec = service.spec.as_ref();
+        return Vec::from_iter(spec.and_then(|spec| missing_destination_warning(world, spec)));
     }
     let said = service_volumes(world, service, None).filter_map(|of| {
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());

@@ -102,8 +102,7 @@ impl EventFilter {
     }
 
     fn matches_kind(&self, kind: Kind) -> bool {
-        let is_wanted = |wanted: &str| kind.word().eq_ignore_ascii_case(wanted);
-        (self.tasks || kind != Kind::Task) && self.terms.matches_any("type", is_wanted)
+        (self.tasks || kind != Kind::Task) && self.terms.matches_word("type", kind.word())
     }
 
     /// Whether the event passes the filter.
@@ -119,7 +118,7 @@ impl EventFilter {
         };
         let (terms, action) = (&self.terms, action_name(event.action()));
         self.matches_kind(event.kind())
-            && terms.matches_any("event", |wanted| action.eq_ignore_ascii_case(wanted))
+            && terms.matches_word("event", action)
             && terms.matches_all_labels("label", Some(&happened.labels))
             && (self.nodes.is_empty() || is(&self.nodes, &happened.node_id, Kind::Node))
             && (self.services.is_empty() || is(&self.services, &happened.service_id, Kind::Service))
@@ -334,12 +333,8 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
         };
         let update = |s: &Service| update_phase::update_state(s).map_or("", NamedEnum::word);
         add_changed_attribute(&mut attributes, "image", image(old), image(service));
-        add_changed_attribute(
-            &mut attributes,
-            "replicas",
-            old.replicas(),
-            service.replicas(),
-        );
+        let (before, after) = (old.replicas(), service.replicas());
+        add_changed_attribute(&mut attributes, "replicas", before, after);
         let scaled = service.scaled.as_ref();
         if let Some(scaled) = scaled.filter(|_| old.scaled != service.scaled) {
             attributes.insert("scalecause".to_owned(), scaled.cause.clone());

@@ -52,6 +52,16 @@ impl FilterTerms {
         values.is_empty() || values.iter().any(|value| fits(value))
     }
 
+    /// Whether `key` was not given, or `word` is one of its values, ignoring case.
+    pub fn matches_word(&self, key: &str, word: &str) -> bool {
+        self.matches_any(key, |wanted| word.eq_ignore_ascii_case(wanted))
+    }
+
+    /// Whether `key` was not given, or `holds` is one of its boolean values.
+    pub fn matches_flag(&self, key: &str, holds: bool) -> bool {
+        self.matches_any(key, |wanted| holds == matches!(wanted, "true" | "1"))
+    }
+
     /// Whether `key` was not given, or `text` starts with one of its values, ignoring case.
     pub fn matches_prefix(&self, key: &str, text: &str) -> bool {
         self.0.get(key).is_none_or(|values| {

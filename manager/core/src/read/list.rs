@@ -149,10 +149,8 @@ fn filter_nodes<'a>(
                 || terms.matches_prefix("name", resolve::node_name(node)))
             && terms.matches_all_labels("label", engine.map(|e| &e.labels))
             && terms.matches_all_labels("node.label", spec.map(|s| &s.labels))
-            && terms.matches_any("role", |wanted| role.eq_ignore_ascii_case(wanted))
-            && terms.matches_any("membership", |wanted| {
-                wanted.eq_ignore_ascii_case("accepted")
-            })
+            && terms.matches_word("role", role)
+            && terms.matches_word("membership", "accepted")
     }))
 }
 
@@ -205,11 +203,9 @@ fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'
             && terms.matches_substring("name", network.name())
             && terms.matches_all_labels("label", spec.map(|s| &s.labels))
             && terms.matches_any("driver", |d| spec.is_some_and(|s| s.driver == d))
-            && terms.matches_any("scope", |scope| scope.eq_ignore_ascii_case("swarm"))
-            && terms.matches_any("type", |kind| kind.eq_ignore_ascii_case("custom"))
-            && terms.matches_any("dangling", |wanted| {
-                used.contains(network.id()) != matches!(wanted, "true" | "1")
-            })
+            && terms.matches_word("scope", "swarm")
+            && terms.matches_word("type", "custom")
+            && terms.matches_flag("dangling", !used.contains(network.id()))
     };
     Ok(world.networks().filter(fits).collect())
 }
@@ -228,16 +224,12 @@ fn filter_services<'a>(
         terms.matches_prefix("id", service.id())
             && terms.matches_prefix("name", service.name())
             && terms.matches_service_labels(Some(service))
-            && terms.matches_any("mode", |wanted| mode.eq_ignore_ascii_case(wanted))
-            && terms.matches_any("runtime", is_container_runtime)
+            && terms.matches_word("mode", mode)
+            && terms.matches_word("runtime", "container")
     }))
 }
 
 const RUNTIMES: &[&str] = &["container", "plugin"];
-
-fn is_container_runtime(runtime: &str) -> bool {
-    runtime.eq_ignore_ascii_case("container")
-}
 
 fn filter_tasks<'a>(
     world: &'a World,
@@ -292,10 +284,8 @@ fn filter_tasks<'a>(
                 && terms.matches_any("desired-state", |word| {
                     TaskState::from_word(word) == Some(task.desired())
                 })
-                && terms.matches_any("runtime", is_container_runtime)
-                && terms.matches_any("_up-to-date", |wanted| {
-                    current == matches!(wanted, "true" | "1")
-                })
+                && terms.matches_word("runtime", "container")
+                && terms.matches_flag("_up-to-date", current)
         })
         .collect();
     fit.sort_by(|a, b| a.id().cmp(b.id()));

@@ -48,9 +48,6 @@ impl VolumeFilter {
     /// Whether the volume, with its services and slots, is selected.
     pub fn matches_volume(&self, volume: &Volume) -> bool {
         let terms = &self.0;
-        let is = |key: &str, holds: bool| {
-            terms.matches_any(key, |wanted| holds == matches!(wanted, "true" | "1"))
-        };
         terms.matches_substring("name", &volume.name)
             && terms.matches_any("driver", |driver| volume.driver == driver)
             && terms.matches_all_labels("label", Some(&volume.labels))
@@ -61,8 +58,8 @@ impl VolumeFilter {
                 uses.any(|used| used.service_name == wanted || used.service_id == wanted)
                     || owner.any(|record| record.service_name == wanted)
             })
-            && is("dangling", volume.uses.is_empty() && !is_retained(volume))
-            && is("anonymous", is_anonymous(volume))
+            && terms.matches_flag("dangling", volume.uses.is_empty() && !is_retained(volume))
+            && terms.matches_flag("anonymous", is_anonymous(volume))
     }
 }
 
