@@ -21,7 +21,7 @@ use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Chunks of the file that wait to be sent.
-const PIECES_MAX: usize = 2;
+const CHUNKS_MAX: usize = 2;
 
 /// Replace the content of a volume by a backup
 ///
@@ -207,7 +207,7 @@ pub(super) async fn upload_backup(
     let mut line = client
         .open_node_stream(&target.node_id, What::WriteVolume(write))
         .await?;
-    let (out, mut pieces) = mpsc::channel(PIECES_MAX);
+    let (out, mut pieces) = mpsc::channel(CHUNKS_MAX);
     let read = tokio::task::spawn_blocking(move || read_chunks(content, &out));
     let mut shown = CopyProgress::new(ui.progress(quiet), &target.name);
     let (to, mut bytes) = (line.to, 0_i64);
@@ -236,12 +236,12 @@ pub(super) async fn upload_backup(
         lost = care.wait_until_hold_lost() => Err(lost),
     };
     shown.finish();
-    done.map_err(|error| Error {
-        message: format!(
-            "{name}: {}",
-            error.message.trim_start_matches(&format!("{name}: "))
-        ),
-        ..error
+    done.map_err(|error| {
+        // The node's errors may be about the volume's own files, so the backup is not the subject.
+        let reason = error.message.trim_start_matches(&format!("{name}: "));
+        let (volume, node) = (&target.name, &target.node);
+        let message = format!("cannot restore volume {volume} on {node} from {name}: {reason}");
+        Error { message, ..error }
     })?;
     Ok(bytes)
 }
