@@ -6,15 +6,14 @@ use skep_client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
 use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
-use skep_proto::transport::Peer;
 use skep_proto::v1::ContextGrant;
 
 use crate::cli::{CommandResult, Session};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 
 /// Timeout for this host's manager to say who else has a context.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// List contexts; the one in use has a star
 ///
@@ -33,20 +32,19 @@ pub struct Args {
     quiet: bool,
 }
 
-const COLUMNS: &[Column] = &[
-    Column::visible("Name", "NAME"),
-    Column::visible("ClusterID", "CLUSTER ID"),
-    Column::visible("Managers", "MANAGERS"),
-    Column::hidden("Current", "CURRENT"),
-    Column::visible("Role", "ROLE"),
-    Column::visible("Scope", "SCOPE"),
-    Column::visible("Expires", "EXPIRES"),
-];
+#[derive(Default)]
+struct ContextRow {
+    name: String,
+    cluster_id: String,
+    managers: String,
+    role: &'static str,
+    scope: String,
+    expires: String,
+}
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let contexts = Contexts::for_user()?;
     let current = contexts.current();
-    let mut listing = Listing::new(COLUMNS);
     let names = contexts.names()?;
     if args.quiet && !args.all {
         ui.write_lines(std::iter::once(DEFAULT_CONTEXT).chain(names.iter().map(String::as_str)))?;
@@ -54,64 +52,44 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let mut swarm = fetch_context_grants(args, session).await?;
     let is_table = args.format.as_deref().is_none_or(|f| f.trim() == "table");
-    let mut shown = vec![DEFAULT_CONTEXT.to_owned()];
-    let mut row = |name: &str, cluster: String, managers: String, rights: [String; 3]| {
-        let star = if is_table && name == current {
-            " *"
-        } else {
-            ""
-        };
-        let [role, scope, expires] = rights;
-        listing.push(vec![
-            format!("{name}{star}"),
-            cluster,
-            managers,
-            (name == current).to_string(),
-            role,
-            scope,
-            expires,
-        ]);
-    };
-    row(
-        DEFAULT_CONTEXT,
-        String::new(),
-        format!("unix://{DEFAULT_SOCKET}"),
-        Default::default(),
-    );
+    let mut rows = vec![ContextRow {
+        name: DEFAULT_CONTEXT.to_owned(),
+        managers: format!("unix://{DEFAULT_SOCKET}"),
+        ..ContextRow::default()
+    }];
     for name in names {
-        match contexts.load(&name) {
-            Ok(bundle) => {
-                let rights = swarm.take_access_columns(&bundle);
-                row(&name, bundle.cluster_id, bundle.managers.join(","), rights);
-            }
+        let row = match contexts.load(&name) {
+            Ok(bundle) => ContextRow {
+                managers: bundle.managers.join(","),
+                cluster_id: bundle.cluster_id.clone(),
+                ..swarm.take_row(&bundle)
+            },
             Err(error) => {
-                row(&name, String::new(), String::new(), Default::default());
                 ui.warning(&error.to_string());
+                ContextRow::default()
             }
-        }
-        shown.push(name);
+        };
+        rows.push(ContextRow { name, ..row });
     }
     if is_table || args.all {
-        for grant in swarm
-            .contexts
-            .iter()
-            .filter(|grant| grant.revoked_at_ns == 0)
-        {
-            row(
-                &grant.name,
-                swarm.id.clone(),
-                String::new(),
-                access_columns_from_grant(grant),
-            );
-            shown.push(grant.name.clone());
-        }
+        let valid = swarm.contexts.iter().filter(|g| g.revoked_at_ns == 0);
+        rows.extend(valid.map(|grant| swarm.row_from_grant(grant)));
     }
     if args.quiet {
-        ui.write_lines(&shown)?;
-        return Ok(());
+        return Ok(ui.write_lines(rows.iter().map(|row| &row.name))?);
     }
-    ui.write_text(&listing.render(args.format.as_deref())?)?;
-    Ok(())
+    let table = Table::new(&rows)
+        .visible("Name", "NAME", |row| {
+            let has_star = is_table && row.name == current;
+            format!("{}{}", row.name, if has_star { " *" } else { "" })
+        })
+        .visible("ClusterID", "CLUSTER ID", |row| &row.cluster_id)
+        .visible("Managers", "MANAGERS", |row| &row.managers)
+        .hidden("Current", "CURRENT", |row| row.name == current)
+        .visible("Role", "ROLE", |row| row.role)
+        .visible("Scope", "SCOPE", |row| &row.scope)
+        .visible("Expires", "EXPIRES", |row| &row.expires);
+    Ok(ui.write_text(&table.render(args.format.as_deref())?)?)
 }
 
 /// Contexts that the managers have recorded, without those that were shown.
@@ -129,8 +107,9 @@ async fn fetch_context_grants(
     let cluster = if args.all {
         session.client().await?.cluster().await?
     } else {
-        let asked = async { session.local_client(PATIENCE).await?.cluster().await.ok() };
-        match tokio::time::timeout(PATIENCE, asked).await {
+        let client = session.local_client(LOCAL_TIMEOUT);
+        let asked = async { client.await?.cluster().await.ok() };
+        match tokio::time::timeout(LOCAL_TIMEOUT, asked).await {
             Ok(Some(cluster)) => cluster,
             Ok(None) | Err(_) => return Ok(ContextGrants::default()),
         }
@@ -142,41 +121,40 @@ async fn fetch_context_grants(
 }
 
 impl ContextGrants {
-    /// Returns role, scope and expiry of a context whose file is here.
-    fn take_access_columns(&mut self, bundle: &Bundle) -> [String; 3] {
+    /// Returns a row with the role, scope and expiry of a context whose file is here.
+    fn take_row(&mut self, bundle: &Bundle) -> ContextRow {
         let Some(peer) = bundle.certificate_identity() else {
-            return Default::default();
+            return ContextRow::default();
         };
         let is_same = |grant: &ContextGrant| {
             bundle.cluster_id == self.id
                 && grant.name == peer.node_id
                 && grant.not_after_ns == peer.not_after_ns
         };
-        match self.contexts.iter().position(is_same) {
-            Some(at) => access_columns_from_grant(&self.contexts.remove(at)),
-            None => access_columns_from_cert(&peer),
+        if let Some(at) = self.contexts.iter().position(is_same) {
+            let grant = self.contexts.remove(at);
+            return self.row_from_grant(&grant);
+        }
+        ContextRow {
+            role: peer.role.context_role().map_or("", NamedEnum::word),
+            expires: human::rfc3339(peer.not_after_ns),
+            ..ContextRow::default()
         }
     }
-}
 
-fn access_columns_from_grant(grant: &ContextGrant) -> [String; 3] {
-    let expires = match grant.revoked_at_ns {
-        0 => human::rfc3339(grant.not_after_ns),
-        _ => "revoked".to_owned(),
-    };
-    let stacks = grant.stacks.iter().map(|stack| format!("stack={stack}"));
-    let prefixes = grant.prefixes.iter();
-    let prefixes = prefixes.map(|prefix| format!("prefix={prefix}"));
-    let scope: Vec<String> = stacks.chain(prefixes).collect();
-    [grant.role().word().to_owned(), scope.join(","), expires]
-}
-
-fn access_columns_from_cert(peer: &Peer) -> [String; 3] {
-    let role = peer
-        .role
-        .context_role()
-        .map(NamedEnum::word)
-        .unwrap_or_default();
-    let expires = human::rfc3339(peer.not_after_ns);
-    [role.to_owned(), String::new(), expires]
+    fn row_from_grant(&self, grant: &ContextGrant) -> ContextRow {
+        let stacks = grant.stacks.iter().map(|stack| format!("stack={stack}"));
+        let prefixes = grant.prefixes.iter().map(|text| format!("prefix={text}"));
+        ContextRow {
+            name: grant.name.clone(),
+            cluster_id: self.id.clone(),
+            managers: String::new(),
+            role: grant.role().word(),
+            scope: stacks.chain(prefixes).collect::<Vec<_>>().join(","),
+            expires: match grant.revoked_at_ns {
+                0 => human::rfc3339(grant.not_after_ns),
+                _ => "revoked".to_owned(),
+            },
+        }
+    }
 }

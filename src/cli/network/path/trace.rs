@@ -16,7 +16,7 @@ use crate::ui::table::align_columns_with;
 /// Maximum tasks of the destination service that are checked one by one.
 const TASKS_MAX: usize = 32;
 /// Default MTU of overlay networks, bytes: 1500 less 50 for VXLAN.
-const WHOLE_BYTES: u32 = 1450;
+const DEFAULT_MTU: u32 = 1450;
 /// Network option that sets the MTU.
 const MTU: &str = "com.docker.network.driver.mtu";
 
@@ -31,23 +31,12 @@ pub struct Destination {
 impl Destination {
     /// Parses `db`, `db:5432`, `10.0.1.7:80` or `[fd00::1]:80`.
     pub fn parse(text: &str) -> Self {
-        let whole = || Self {
-            name: text.to_owned(),
-            port: None,
-        };
-        if text.parse::<IpAddr>().is_ok() {
-            return whole();
-        }
-        match text
-            .rsplit_once(':')
-            .map(|(name, port)| (name, port.parse()))
-        {
-            Some((name, Ok(port))) if !name.is_empty() => Self {
-                name: host_without_port(text).to_owned(),
-                port: Some(port),
-            },
-            _ => whole(),
-        }
+        let port = text.rsplit_once(':').filter(|(name, _)| !name.is_empty());
+        let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
+        // The last group of an IPv6 address is no port.
+        let port = port.filter(|_| text.parse::<IpAddr>().is_err());
+        let name = port.map_or(text, |_| host_without_port(text)).to_owned();
+        Self { name, port }
     }
 }
 
@@ -77,7 +66,7 @@ enum CheckKind {
     /// A task, by name and node id: whether it answers.
     Task(String, String),
     /// A task, by name and node id: whether packets of full MTU reach it.
-    Whole(String, String),
+    Mtu(String, String),
     /// The task's node, from the source's node.
     Node(String),
     /// An address outside the swarm.
@@ -296,10 +285,10 @@ impl Topology {
             if task.node_id != source.node_id {
                 let (name, node) = who();
                 let whole = Way {
-                    bytes: mtu.unwrap_or(WHOLE_BYTES),
+                    bytes: mtu.unwrap_or(DEFAULT_MTU),
                     ..new_probe(&addr)
                 };
-                steps.push(new_step(CheckKind::Whole(name, node), whole));
+                steps.push(new_step(CheckKind::Mtu(name, node), whole));
                 let there = Way {
                     host: true,
                     ..new_probe(&self.node_addr(&task.node_id))
@@ -321,6 +310,7 @@ impl Topology {
         tried: &[WayTried],
     ) -> (String, Option<PathFault>) {
         let here = self.node_name(&source.node_id);
+        let from = source_name(source);
         let mut rows = Vec::new();
         let mut breaks = Vec::new();
         let tried: Vec<(&PathStep, &WayTried)> = steps.iter().zip(tried).collect();
@@ -329,92 +319,74 @@ impl Topology {
             all.all(|(_, tried)| tried.error.is_empty())
         };
         for (step, tried) in &tried {
-            let addr = &step.way.addr;
-            let is_open = tried.error.is_empty();
-            let (text, rank, found) = match &step.what {
+            let (addr, port) = (&step.way.addr, step.way.port);
+            let mut is_broken = !tried.error.is_empty();
+            // The fault is the one to report if this step is broken; a lower rank goes first.
+            let (text, rank, fault) = match &step.what {
                 CheckKind::Name(expected) => {
                     let name = &step.way.name;
-                    let is_meant = !tried.addrs.is_empty()
-                        && tried.addrs.iter().all(|addr| expected.contains(addr));
-                    let found = self.diagnose_dns(source, name, expected, tried);
+                    is_broken = tried.addrs.is_empty()
+                        || tried.addrs.iter().any(|addr| !expected.contains(addr));
                     let text = if tried.addrs.is_empty() {
                         format!("name {name}")
                     } else {
                         format!("name {name}: {}", tried.addrs.join(", "))
                     };
-                    (text, 3, (!is_meant).then_some(found))
+                    (text, 3, self.diagnose_dns(source, name, expected, tried))
                 }
                 CheckKind::Service => {
                     let what =
                         format!("no task is reachable at service address {addr} from node {here}");
                     let remedy = "skep network check shows the state of the node's networks";
-                    let found = (!is_open).then(|| new_fault(what, remedy));
-                    (format!("service address {addr}"), 2, found)
+                    let text = format!("service address {addr}");
+                    (text, 2, new_fault(what, remedy))
                 }
                 CheckKind::Task(name, node) => {
-                    let found = (!is_open).then(|| {
-                        let there = answers(&CheckKind::Node(node.clone()));
-                        self.diagnose_unreachable_task(source, name, node, there)
-                    });
+                    let there = answers(&CheckKind::Node(node.clone()));
+                    let fault = self.diagnose_unreachable_task(source, name, node, there);
                     let at = self.node_name(node);
-                    (format!("{name} on {at}, {addr}"), 0, found)
+                    (format!("{name} on {at}, {addr}"), 0, fault)
                 }
-                CheckKind::Whole(name, node) => {
+                CheckKind::Mtu(name, node) => {
                     // Skips the MTU check of a task that does not answer at all.
                     if !answers(&CheckKind::Task(name.clone(), node.clone())) {
                         continue;
                     }
                     let (there, bytes) = (self.node_name(node), step.way.bytes);
-                    let found = (!is_open).then(|| {
-                        new_fault(
-                            format!(
-                                "packets of {bytes} bytes are dropped between {here} and {there}"
-                            ),
-                            format!(
-                                "the overlay adds 50 bytes per packet: allow an MTU of {} between \
-                                 the hosts, or create the network with --opt {MTU}=N",
-                                bytes + 50
-                            ),
-                        )
-                    });
-                    (format!("{name}, packets of {bytes} bytes"), 1, found)
+                    let what =
+                        format!("packets of {bytes} bytes are dropped between {here} and {there}");
+                    let remedy = format!(
+                        "the overlay adds 50 bytes per packet: allow an MTU of {} between the \
+                         hosts, or create the network with --opt {MTU}=N",
+                        bytes.saturating_add(50)
+                    );
+                    let text = format!("{name}, packets of {bytes} bytes");
+                    (text, 1, new_fault(what, remedy))
                 }
                 CheckKind::Node(_) => continue,
                 CheckKind::Outside => {
-                    let what = format!(
-                        "{addr} does not respond to probes from {}",
-                        source_name(source)
-                    );
+                    let what = format!("{addr} does not respond to probes from {from}");
                     let remedy = "the address is outside this swarm: test it from the node itself, and \
                          note that tasks attached only to internal networks cannot reach external \
                          addresses";
-                    (
-                        format!("{addr}, outside"),
-                        0,
-                        (!is_open).then(|| new_fault(what, remedy)),
-                    )
+                    (format!("{addr}, outside"), 0, new_fault(what, remedy))
                 }
                 CheckKind::Published(service) => {
-                    let (port, from) = (step.way.port, source_name(source));
-                    let remedy = self.first_reported_fault(&[&source.node_id]).map_or_else(
-                        || {
-                            format!(
-                                "check that the service has a ready task (skep service ps \
-                                 {service}) and that the firewall on node {here} allows \
-                                 forwarding between bridges; internal networks cannot reach \
-                                 published ports"
-                            )
-                        },
-                        |found| found.what,
-                    );
+                    let remedy = match self.first_reported_fault(&[&source.node_id]) {
+                        Some(reported) => reported.what,
+                        None => format!(
+                            "check that the service has a ready task (skep service ps {service}) \
+                             and that the firewall on node {here} allows forwarding between \
+                             bridges; internal networks cannot reach published ports"
+                        ),
+                    };
                     let what = format!(
                         "{from} cannot reach port {port} of {addr}, which {service} publishes"
                     );
                     let text = format!("port {port} of {addr}, published by {service}");
-                    (text, 0, (!is_open).then(|| new_fault(what, remedy)))
+                    (text, 0, new_fault(what, remedy))
                 }
                 CheckKind::Port => {
-                    let port = step.way.port;
                     let remedy = if tried.refused {
                         "nothing is listening on that port, or the process listens only on the \
                          container's localhost"
@@ -422,23 +394,19 @@ impl Topology {
                         "something in the container is dropping connections to that port"
                     };
                     let what = format!("port {port} of {addr} does not accept connections");
-                    (
-                        format!("port {port} of {addr}"),
-                        4,
-                        (!is_open).then(|| new_fault(what, remedy)),
-                    )
+                    (format!("port {port} of {addr}"), 4, new_fault(what, remedy))
                 }
             };
             let answer = match tried.error.as_str() {
-                "" if found.is_some() => "wrong".to_owned(),
+                "" if is_broken => "wrong".to_owned(),
                 "" => format_millis(tried.took_ns),
                 error => error.to_owned(),
             };
             rows.push(vec![format!("  {text}"), answer]);
-            breaks.extend(found.map(|found| (rank, found)));
+            breaks.extend(is_broken.then_some((rank, fault)));
         }
         breaks.sort_by_key(|(rank, _)| *rank);
-        let head = format!("{} on {here}\n", source_name(source));
+        let head = format!("{from} on {here}\n");
         let found = breaks.into_iter().next().map(|(_, found)| found);
         (head + &align_columns_with(&rows, 0, 3), found)
     }

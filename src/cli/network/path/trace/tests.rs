@@ -122,13 +122,13 @@ fn an_address_may_have_a_port() {
 #[test]
 fn deepest_failure_is_reported_with_a_remedy() {
     assert_eq!(found("db:5432", &[]), None);
-    let all_but_the_node = ["Task(", "Service", "Whole", "Port"];
+    let all_but_the_node = ["Task(", "Service", "Mtu", "Port"];
     let link = found("db", &all_but_the_node).unwrap();
     assert_eq!(link.what, "overlay traffic from alpha does not reach beta");
     assert!(link.remedy.contains("4789"), "{link:?}");
-    let node = found("db", &["Task(", "Service", "Whole", "Node("]).unwrap();
+    let node = found("db", &["Task(", "Service", "Mtu", "Node("]).unwrap();
     assert_eq!(node.what, "alpha cannot reach beta");
-    let whole = found("db", &["Whole"]).unwrap();
+    let whole = found("db", &["Mtu"]).unwrap();
     assert!(whole.what.contains("1450 bytes"), "{whole:?}");
     assert!(
         found("db", &["Name"])
