@@ -15,7 +15,7 @@ use super::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Delay before reconnecting a stream that ended.
-const PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Show who changed the swarm, read secrets or entered containers, and what was refused
 ///
@@ -90,7 +90,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             return Err(error.into());
         }
         ui.warning(&format!("{error}; some audit records may be missing"));
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
         records = client.stream_audit_log(request.clone()).await?;
     }
 }

@@ -5,17 +5,14 @@ use std::fmt::Write;
 use skep_proto::human;
 use skep_proto::v1::{BackupSchedule, BackupStatus};
 
-use crate::cli::values::{format_bytes, or_if_empty};
+use crate::cli::values::{build_text, format_bytes, or_if_empty};
 
 /// Returns the lines of `skep info` on scheduled backups; empty without a schedule.
 pub fn format_schedule(schedule: Option<&BackupSchedule>, status: Option<&BackupStatus>) -> String {
     let Some(schedule) = schedule else {
         return String::new();
     };
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write_schedule(&mut text, schedule, &status.cloned().unwrap_or_default());
-    text
+    build_text(|text| write_schedule(text, schedule, &status.cloned().unwrap_or_default()))
 }
 
 /// Formats a time in whole seconds.

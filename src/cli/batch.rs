@@ -1,6 +1,6 @@
 //! Batch operations: reports each failure and continues with the next item.
 
-use skep_proto::Result;
+use skep_proto::{Code, Result};
 
 use super::{CommandResult, exit_if_failed};
 use crate::ui::Ui;
@@ -21,6 +21,14 @@ impl BatchOutcome {
                 ui.error(&error);
                 None
             }
+        }
+    }
+
+    /// Like [`Self::record`], but an object that does not exist is no failure.
+    pub fn record_if_found<T>(&mut self, ui: &mut Ui, result: Result<T>) -> Option<T> {
+        match result {
+            Err(error) if error.code() == Code::NotFound => None,
+            result => self.record(ui, result),
         }
     }
 

@@ -1,6 +1,5 @@
 //! `skep completion`, and dynamic completion of object names.
 
-use std::future::Future;
 use std::time::Duration;
 
 use clap_complete::engine::CompletionCandidate;
@@ -17,7 +16,7 @@ use super::{CommandError, CommandResult, Connection, Session};
 use crate::ui::Ui;
 
 /// Timeout for fetching names; the shell blocks meanwhile.
-const PATIENCE: Duration = Duration::from_millis(700);
+const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Generate the completion script for a shell
 ///
@@ -44,50 +43,66 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 
 /// Returns the names of services, for shell completion.
 pub fn complete_service_names() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Service))
+    collect_candidates(|client| async move {
+        let services = client.service_summaries(Vec::new()).await?;
+        Ok(services.iter().map(|s| s.name().to_owned()).collect())
+    })
 }
 
 /// Returns the hostnames of nodes, for shell completion.
 pub fn complete_node_names() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Node))
+    collect_candidates(|client| async move {
+        let nodes = client.nodes(Vec::new()).await?;
+        Ok(nodes.iter().map(|n| n.hostname().to_owned()).collect())
+    })
 }
 
 /// Returns the names of secrets, for shell completion.
 pub fn complete_secret_names() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Secret))
+    complete_file_names(Kind::Secret)
 }
 
 /// Returns the names of configs, for shell completion.
 pub fn complete_config_names() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Config))
+    complete_file_names(Kind::Config)
+}
+
+fn complete_file_names(kind: Kind) -> Vec<CompletionCandidate> {
+    collect_candidates(|client| async move {
+        let files = StoredSecretOrConfig::list(&client, kind, Vec::new()).await?;
+        Ok(files.into_iter().map(|file| file.spec.name).collect())
+    })
 }
 
 /// Returns the names of networks, for shell completion.
 pub fn complete_network_names() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Network))
+    collect_candidates(|client| async move {
+        let networks = client.networks(Vec::new()).await?;
+        Ok(networks.iter().map(|n| n.name().to_owned()).collect())
+    })
 }
 
 /// Returns the names of volumes, with their node where several have one.
 pub fn complete_volume_names() -> Vec<CompletionCandidate> {
-    collect_candidates(async {
-        let client = connect_client().await?;
-        Ok(client
-            .volumes(VolumesRequest::default())
-            .await?
-            .unambiguous_names())
+    collect_candidates(|client| async move {
+        let volumes = client.volumes(VolumesRequest::default()).await?;
+        Ok(volumes.unambiguous_names())
     })
 }
 
 /// Returns the ids of tasks, for shell completion.
 pub fn complete_task_ids() -> Vec<CompletionCandidate> {
-    collect_candidates(fetch_object_names(Kind::Task))
+    collect_candidates(|client| async move {
+        let tasks = client.tasks(Vec::new()).await?;
+        Ok(tasks.iter().map(|t| t.id().to_owned()).collect())
+    })
 }
 
 /// Returns the names of stacks, for shell completion.
 pub fn complete_stack_names() -> Vec<CompletionCandidate> {
-    collect_candidates(async {
+    collect_candidates(|client| async move {
         let labelled = vec![filter_term("label", NAMESPACE)];
-        let services = connect_client().await?.service_summaries(labelled).await?;
+        let services = client.service_summaries(labelled).await?;
         let stacks = count_services_by_stack(&services);
         Ok(stacks.iter().map(|(name, _)| (*name).to_owned()).collect())
     })
@@ -100,8 +115,8 @@ pub fn complete_context_names() -> Vec<CompletionCandidate> {
 }
 
 /// Returns no candidates on an error, because a shell cannot show it during completion.
-fn collect_candidates(
-    names: impl Future<Output = Result<Vec<String>>>,
+fn collect_candidates<F: Future<Output = Result<Vec<String>>>>(
+    fetch: impl FnOnce(Client) -> F,
 ) -> Vec<CompletionCandidate> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -109,7 +124,12 @@ fn collect_candidates(
     else {
         return Vec::new();
     };
-    let names = runtime.block_on(async { tokio::time::timeout(PATIENCE, names).await });
+    let session = Session::new(Connection {
+        timeout: i64::try_from(FETCH_TIMEOUT.as_nanos()).unwrap_or(i64::MAX),
+        ..Connection::default()
+    });
+    let names = async { fetch(session.client().await?).await };
+    let names = runtime.block_on(async { tokio::time::timeout(FETCH_TIMEOUT, names).await });
     runtime.shutdown_background();
     to_candidates(names.ok().and_then(Result::ok))
 }
@@ -117,38 +137,4 @@ fn collect_candidates(
 fn to_candidates(names: Option<Vec<String>>) -> Vec<CompletionCandidate> {
     let names = names.into_iter().flatten();
     names.map(CompletionCandidate::new).collect()
-}
-
-async fn connect_client() -> Result<Client> {
-    let session = Session::new(Connection {
-        timeout: i64::try_from(PATIENCE.as_nanos()).unwrap_or(i64::MAX),
-        ..Connection::default()
-    });
-    session.client().await
-}
-
-async fn fetch_object_names(kind: Kind) -> Result<Vec<String>> {
-    let client = connect_client().await?;
-    Ok(match kind {
-        Kind::Node => {
-            let nodes = client.nodes(Vec::new()).await?;
-            nodes.iter().map(|n| n.hostname().to_owned()).collect()
-        }
-        Kind::Service => {
-            let services = client.service_summaries(Vec::new()).await?;
-            services.iter().map(|s| s.name().to_owned()).collect()
-        }
-        Kind::Network => {
-            let networks = client.networks(Vec::new()).await?;
-            networks.iter().map(|n| n.name().to_owned()).collect()
-        }
-        Kind::Secret | Kind::Config => {
-            let files = StoredSecretOrConfig::list(&client, kind, Vec::new()).await?;
-            files.into_iter().map(|file| file.spec.name).collect()
-        }
-        _ => {
-            let tasks = client.tasks(Vec::new()).await?;
-            tasks.iter().map(|t| t.id().to_owned()).collect()
-        }
-    })
 }

@@ -4,6 +4,8 @@ use std::io;
 
 use skep_proto::Error;
 
+use crate::ui::Ui;
+
 /// The process's exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
@@ -76,6 +78,14 @@ impl CommandError {
     /// Creates the error for a failure that has been reported already.
     pub fn already_reported(exit: Exit) -> Self {
         Self { exit, error: None }
+    }
+
+    /// Prints the error, unless it has been reported already. Returns it as reported.
+    pub(crate) fn report(self, ui: &mut Ui) -> Self {
+        if let Some(error) = &self.error {
+            ui.error(error);
+        }
+        Self::already_reported(self.exit)
     }
 }
 

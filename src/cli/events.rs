@@ -14,7 +14,7 @@ use super::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Delay before reconnecting an event stream that ended.
-const PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Show events of the swarm, from now on or since a time
 #[derive(Debug, clap::Args)]
@@ -84,7 +84,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             return Err(error.into());
         }
         ui.warning(&format!("{error}; some events may be missing"));
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
         events = client.watch_events(watch.clone()).await?;
     }
 }

@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
 
 use super::backup_status::format_schedule;
-use super::values::{write_if_set, write_section};
+use super::values::{build_text, write_if_set, write_section};
 use super::{CommandResult, Session, inspect};
 use crate::ui::Ui;
 
@@ -196,10 +196,7 @@ fn state_name(state: SwarmState) -> &'static str {
 }
 
 fn format_info(info: &Info) -> String {
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write_info(&mut text, info);
-    text
+    build_text(|text| write_info(text, info))
 }
 
 fn write_info(text: &mut String, info: &Info) -> std::fmt::Result {

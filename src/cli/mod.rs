@@ -190,16 +190,12 @@ pub fn main() -> ExitCode {
 
 /// Prints the remaining error, if any, and returns the exit status.
 fn report_result(ui: &mut Ui, result: CommandResult) -> Exit {
-    match result {
-        Ok(()) => Exit::Ok,
-        Err(CommandError { exit, error }) => {
-            if let Some(error) = error {
-                ui.error(&error);
-            }
-            let _ = ui.flush();
-            exit
-        }
-    }
+    let Err(error) = result else {
+        return Exit::Ok;
+    };
+    let exit = error.report(ui).exit;
+    let _ = ui.flush();
+    exit
 }
 
 fn block_on(threads: &mut Builder, future: impl Future<Output = CommandResult>) -> CommandResult {

@@ -288,28 +288,17 @@ pub fn format_ports(ports: &[PortConfig], mode: PortMode) -> String {
         .map(|p| (p.protocol().word(), p.published_port, p.target_port))
         .collect();
     ports.sort_unstable();
-    let mut ranges: Vec<(&'static str, u32, u32, u32)> = Vec::new();
-    for (protocol, published, target) in ports {
-        match ranges.last_mut() {
-            Some((p, from, to, length))
-                if *p == protocol && *from + *length == published && *to + *length == target =>
-            {
-                *length += 1;
-            }
-            _ => ranges.push((protocol, published, target, 1)),
-        }
-    }
-    let texts: Vec<String> = ranges
-        .into_iter()
-        .map(|(protocol, published, target, length)| {
-            let range = |first: u32| match length {
-                1 => first.to_string(),
-                _ => format!("{first}-{}", first + length - 1),
-            };
-            format!("*:{}->{}/{protocol}", range(published), range(target))
-        })
-        .collect();
-    texts.join(", ")
+    let ranges = ports.chunk_by(|a, b| (a.0, a.1 + 1, a.2 + 1) == *b);
+    let texts = ranges.filter_map(|ports| {
+        let (protocol, published, target) = *ports.first()?;
+        let range = |first: u32| match ports.len() {
+            1 => first.to_string(),
+            length => format!("{first}-{}", first as usize + length - 1),
+        };
+        let (published, target) = (range(published), range(target));
+        Some(format!("*:{published}->{target}/{protocol}"))
+    });
+    texts.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the names of stacks with their number of services.

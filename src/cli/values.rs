@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
+use std::path::Path;
 use std::time::Duration;
 
-use skep_proto::names::NamedEnum;
+use skep_compose::{FileSource, LocalFileSystem, text};
 use skep_proto::{Error, human};
 
 use super::{CommandError, parse};
@@ -17,11 +18,6 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     ))
 }
 
-/// Parses one of the words of an enum, such as `drain`.
-pub fn parse_enum_value<T: NamedEnum>(word: &str) -> Result<T, String> {
-    T::from_word(word).ok_or_else(|| format!("expected one of {}", T::all_words()))
-}
-
 /// Parses the value of a flag such as `--since`, if it was given, into Unix nanoseconds.
 pub fn parse_time(
     flag: &str,
@@ -32,6 +28,13 @@ pub fn parse_time(
         .map(|text| parse::parse_timestamp_or_duration(text, now_ns))
         .transpose();
     time.map_err(|why| CommandError::usage(Error::invalid(flag, why)))
+}
+
+/// Reads the text file that the argument `flag` names; `-` is standard input.
+pub fn read_text_file(flag: &str, path: &Path) -> Result<String, Error> {
+    let data = LocalFileSystem.read(path).map_err(|e| e.to_string());
+    let text = data.and_then(text::decode);
+    text.map_err(|e| Error::invalid(flag, format!("{}: {e}", path.display())))
 }
 
 /// Formats a count with its noun: `1 task`, `2 tasks`.
@@ -53,6 +56,14 @@ pub fn or_if_empty<'a>(value: &'a str, fallback: &'a str) -> &'a str {
 pub fn join_pairs(pairs: &BTreeMap<String, String>, separator: &str) -> String {
     let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}={v}")).collect();
     pairs.join(separator)
+}
+
+/// Returns the text that `write` produces.
+pub fn build_text(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
+    let mut text = String::new();
+    // Writing to a String cannot fail.
+    let _ = write(&mut text);
+    text
 }
 
 /// Writes a line with a label and a value, unless the value is the default.

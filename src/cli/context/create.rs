@@ -3,7 +3,7 @@
 use skep_client::{Bundle, Contexts};
 use skep_proto::Error;
 use skep_proto::names::NamedEnum;
-use skep_proto::v1::{ContextRole, IssueOperatorRequest};
+use skep_proto::v1::{ContextRole, IssueOperatorRequest, IssueOperatorResponse};
 
 use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
@@ -45,6 +45,19 @@ fn parse_role(word: &str) -> Result<ContextRole, String> {
     found.ok_or_else(|| format!("expected one of {}", roles.map(NamedEnum::word).join(", ")))
 }
 
+/// Returns the context that a daemon has issued.
+pub fn bundle_from_response(name: &str, issued: IssueOperatorResponse) -> Bundle {
+    let text = |pem: Vec<u8>| String::from_utf8_lossy(&pem).into_owned();
+    Bundle {
+        name: name.to_owned(),
+        cluster_id: issued.cluster_id,
+        managers: issued.managers.into_iter().map(|m| m.addr).collect(),
+        root_pem: text(issued.root_pem),
+        cert_pem: text(issued.cert_pem),
+        key_pem: text(issued.key_pem),
+    }
+}
+
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let contexts = Contexts::for_user()?;
     contexts.check_name_available(&args.name)?;
@@ -59,15 +72,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             prefixes: args.prefix,
         }))
         .await?;
-    let text = |pem: Vec<u8>| String::from_utf8_lossy(&pem).into_owned();
-    let bundle = Bundle {
-        name: args.name.clone(),
-        cluster_id: issued.cluster_id,
-        managers: issued.managers.into_iter().map(|m| m.addr).collect(),
-        root_pem: text(issued.root_pem),
-        cert_pem: text(issued.cert_pem),
-        key_pem: text(issued.key_pem),
-    };
+    let bundle = bundle_from_response(&args.name, issued);
     let given = bundle
         .certificate_identity()
         .and_then(|peer| peer.role.context_role());

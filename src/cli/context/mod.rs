@@ -1,6 +1,6 @@
 //! `skep context …`
 
-mod create;
+pub(super) mod create;
 mod export;
 mod import;
 mod ls;

@@ -161,12 +161,12 @@ impl JobProgress {
         )
     }
 
-    /// Returns the error for a job run without progress for `patience`.
-    pub fn stalled_error(&self, name: &str, patience: std::time::Duration) -> Error {
+    /// Returns the error for a job run without progress for `timeout`.
+    pub fn stalled_error(&self, name: &str, timeout: std::time::Duration) -> Error {
         let row = self.rows.iter().find(|r| !r.reason.is_empty());
         let why = row.map(|r| format!(": {}", r.reason));
         Error::precondition(format!(
-            "job {name}: {} of {} tasks completed, with no progress for {patience:?}{}",
+            "job {name}: {} of {} tasks completed, with no progress for {timeout:?}{}",
             self.completed,
             self.total,
             why.unwrap_or_default()

@@ -25,15 +25,15 @@ use update::UpdateProgress;
 use view::ServiceProgress;
 
 /// Polling interval; an event triggers a poll sooner.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum polling interval, however many events arrive.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Time to keep waiting while no missing task has a node.
-const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to keep waiting while every missing task keeps failing before it runs, or is not restarted.
 /// Without a restart delay a few attempts take only a moment, and a registry may just be
 /// restarting.
-const HOPELESS_PATIENCE: Duration = Duration::from_secs(5);
+const START_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default time to monitor tasks after the last one has started.
 const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
@@ -58,13 +58,13 @@ pub struct WaitFlags {
 
 /// Operation whose result is awaited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum WaitGoal {
+pub enum WaitGoal {
     /// Tasks run the newest task template; a rollback is a failure.
     #[default]
     Update,
-    /// Tasks run the previous task template.
+    /// Tasks run the previous task template, so a rollback counts as success.
     Rollback,
-    /// A job's newest run ends.
+    /// A job's newest run ends, even if the job has a schedule.
     Run,
     /// The number of tasks is right, whatever their task template, as an update may be in progress.
     Scale,
@@ -73,32 +73,10 @@ enum WaitGoal {
 }
 
 impl WaitFlags {
-    /// Makes a rollback the goal of the wait, so that it counts as success.
+    /// Sets what is awaited, instead of an update.
     #[must_use]
-    pub fn for_rollback(mut self) -> Self {
-        self.goal = WaitGoal::Rollback;
-        self
-    }
-
-    /// Waits for the number of replicas, whatever task template their tasks have.
-    #[must_use]
-    pub fn for_scale(mut self) -> Self {
-        self.goal = WaitGoal::Scale;
-        self
-    }
-
-    /// Waits for the containers of a stopped service to end.
-    #[must_use]
-    pub fn for_stop(mut self) -> Self {
-        self.goal = WaitGoal::Stop;
-        self
-    }
-
-    /// Waits for a job's run, even if the job has a schedule.
-    #[must_use]
-    pub fn for_job_run(mut self) -> Self {
-        self.goal = WaitGoal::Run;
-        self
+    pub fn with_goal(self, goal: WaitGoal) -> Self {
+        Self { goal, ..self }
     }
 
     fn stall_timeout(&self) -> Option<Duration> {
@@ -156,20 +134,18 @@ pub async fn wait_for_all_services(
     let mut worst = Ok(());
     for id in ids {
         if let Err(error) = wait_for_convergence(ui, client, id, waiting).await {
-            if let Some(said) = &error.error {
-                ui.error(said);
-            }
-            worst = Err(CommandError::already_reported(error.exit));
+            worst = Err(error.report(ui));
         }
     }
     worst
 }
 
 /// State of a wait between polls.
-struct WaitState {
+struct WaitState<'a> {
+    flags: &'a WaitFlags,
     stable_since: Option<Instant>,
     blocked_since: Option<Instant>,
-    hopeless_since: Option<Instant>,
+    failing_since: Option<Instant>,
     progress_at: Instant,
     most_running: u64,
     most_done: u64,
@@ -190,9 +166,10 @@ async fn poll_until_converged(
         .await
         .ok();
     let mut wait = WaitState {
+        flags: waiting,
         stable_since: None,
         blocked_since: None,
-        hopeless_since: None,
+        failing_since: None,
         progress_at: Instant::now(),
         most_running: 0,
         most_done: 0,
@@ -212,12 +189,12 @@ async fn poll_until_converged(
             }
             let view = JobProgress::new(&service, &tasks, &nodes);
             view.show_progress(progress);
-            wait.evaluate_job(progress, &service, &view, &tasks, waiting)
+            wait.evaluate_job(progress, &service, &view, &tasks)
         } else {
             let view =
                 ServiceProgress::new(&service, &tasks, &nodes, waiting.goal == WaitGoal::Scale);
             view.show_progress(progress);
-            wait.evaluate_service(progress, &service, &view, waiting)
+            wait.evaluate_service(progress, &service, &view)
         };
         if let Some(result) = result {
             return add_scheduler_explanation(client, &service, result).await;
@@ -270,19 +247,19 @@ async fn fetch_service_state(client: &Client, id: &str) -> Result<(Service, Vec<
 
 /// Waits for the next event, or until the next poll is due.
 async fn wait_for_event(events: &mut Option<Streaming<Event>>) {
-    tokio::time::sleep(LOOK_INTERVAL_MIN).await;
+    tokio::time::sleep(POLL_INTERVAL_MIN).await;
     let Some(stream) = events else {
-        tokio::time::sleep(LOOK_INTERVAL - LOOK_INTERVAL_MIN).await;
+        tokio::time::sleep(POLL_INTERVAL - POLL_INTERVAL_MIN).await;
         return;
     };
-    match tokio::time::timeout(LOOK_INTERVAL, stream.message()).await {
+    match tokio::time::timeout(POLL_INTERVAL, stream.message()).await {
         Err(_) | Ok(Ok(Some(_))) => {}
         // Without the event stream, polling continues.
         Ok(Ok(None) | Err(_)) => *events = None,
     }
 }
 
-impl WaitState {
+impl WaitState<'_> {
     /// Returns the result of waiting for a job, or `None` while its newest run is in progress.
     fn evaluate_job(
         &mut self,
@@ -290,7 +267,6 @@ impl WaitState {
         service: &Service,
         view: &JobProgress,
         tasks: &[Task],
-        waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         match view.run_succeeded() {
@@ -309,14 +285,11 @@ impl WaitState {
             self.most_running = view.progress_score();
             self.progress_at = now;
         }
-        if self.has_scheduling_timed_out(view.is_unschedulable(), waiting, now) {
+        if self.has_scheduling_timed_out(view.is_unschedulable(), now) {
             return abort_wait(Exit::NotPlaced, view.unschedulable_error(name));
         }
         self.fail_if_error_persists(view.start_failure_error(name), now)
-            .or_else(|| {
-                let patience = self.exceeded_stall_timeout(waiting, now)?;
-                abort_wait(Exit::NotConverged, view.stalled_error(name, patience))
-            })
+            .or_else(|| self.fail_if_stalled(now, |limit| view.stalled_error(name, limit)))
     }
 
     /// Returns the result of waiting for a service, or `None` while it may still converge.
@@ -325,18 +298,16 @@ impl WaitState {
         progress: &mut Progress<'_>,
         service: &Service,
         view: &ServiceProgress,
-        waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         let now = Instant::now();
-        let said = match waiting.goal {
+        let stalled = |limit| view.stalled_error(name, limit);
+        let update = match self.flags.goal {
             WaitGoal::Scale => UpdateProgress::Nothing,
             goal => update::classify_update_status(name, service, goal == WaitGoal::Rollback),
         };
-        match said {
-            UpdateProgress::Failed(error) => {
-                return abort_wait(Exit::NotConverged, error);
-            }
+        match update {
+            UpdateProgress::Failed(error) => return abort_wait(Exit::NotConverged, error),
             UpdateProgress::Canary(message) => {
                 progress.set_footer(&format!("verify: {message}"));
                 return Some(Ok(()));
@@ -361,7 +332,7 @@ impl WaitState {
                     .unwrap_or(now);
                 return self
                     .fail_if_error_persists(view.start_failure_error(name), now)
-                    .or_else(|| self.fail_if_stalled(name, view, waiting, excused));
+                    .or_else(|| self.fail_if_stalled(excused, stalled));
             }
             UpdateProgress::Nothing => {}
         }
@@ -388,70 +359,56 @@ impl WaitState {
             progress.set_footer("verify: Detected task failure");
         }
         self.record_progress(service, view, now);
-        if self.has_scheduling_timed_out(view.is_unschedulable(), waiting, now) {
+        if self.has_scheduling_timed_out(view.is_unschedulable(), now) {
             return abort_wait(Exit::NotPlaced, view.unschedulable_error(name));
         }
         self.fail_if_error_persists(view.start_failure_error(name), now)
-            .or_else(|| self.fail_if_stalled(name, view, waiting, now))
+            .or_else(|| self.fail_if_stalled(now, stalled))
     }
 
-    /// Ends the wait with `error` once it has persisted for `HOPELESS_PATIENCE`.
+    /// Ends the wait with `error` once it has persisted for `START_FAILURE_TIMEOUT`.
     fn fail_if_error_persists(
         &mut self,
         error: Option<Error>,
         now: Instant,
     ) -> Option<CommandResult> {
         let Some(error) = error else {
-            self.hopeless_since = None;
+            self.failing_since = None;
             return None;
         };
-        let since = *self.hopeless_since.get_or_insert(now);
-        (now.saturating_duration_since(since) >= HOPELESS_PATIENCE)
+        let since = *self.failing_since.get_or_insert(now);
+        (now.saturating_duration_since(since) >= START_FAILURE_TIMEOUT)
             .then(|| Err(CommandError::new(Exit::NotConverged, error)))
     }
 
     fn record_progress(&mut self, service: &Service, view: &ServiceProgress, now: Instant) {
         let done = service.update_status.as_ref().map_or(0, |s| s.done);
-        if view.running_count() > self.most_running || done > self.most_done {
-            self.most_running = self.most_running.max(view.running_count());
+        if view.running > self.most_running || done > self.most_done {
+            self.most_running = self.most_running.max(view.running);
             self.most_done = self.most_done.max(done);
             self.progress_at = now;
         }
     }
 
+    /// Ends the wait if there has been no progress for too long. `error` gets the timeout.
     fn fail_if_stalled(
         &self,
-        name: &str,
-        view: &ServiceProgress,
-        waiting: &WaitFlags,
         now: Instant,
+        error: impl FnOnce(Duration) -> Error,
     ) -> Option<CommandResult> {
-        let patience = self.exceeded_stall_timeout(waiting, now)?;
-        abort_wait(Exit::NotConverged, view.stalled_error(name, patience))
-    }
-
-    /// Returns the timeout, if there has been no progress for that long.
-    fn exceeded_stall_timeout(&self, waiting: &WaitFlags, now: Instant) -> Option<Duration> {
-        let still = now.saturating_duration_since(self.progress_at);
-        waiting
-            .stall_timeout()
-            .filter(|patience| still >= *patience)
+        let stalled_for = now.saturating_duration_since(self.progress_at);
+        let timeout = self.flags.stall_timeout();
+        let limit = timeout.filter(|limit| stalled_for >= *limit)?;
+        abort_wait(Exit::NotConverged, error(limit))
     }
 
     /// Whether the missing tasks have been without a node for too long.
-    fn has_scheduling_timed_out(
-        &mut self,
-        is_blocked: bool,
-        waiting: &WaitFlags,
-        now: Instant,
-    ) -> bool {
+    fn has_scheduling_timed_out(&mut self, is_blocked: bool, now: Instant) -> bool {
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
-        let patience = waiting
-            .stall_timeout()
-            .unwrap_or(PLACEMENT_PATIENCE)
-            .min(PLACEMENT_PATIENCE);
+        let limit = self.flags.stall_timeout().unwrap_or(Duration::MAX);
+        let timeout = limit.min(PLACEMENT_TIMEOUT);
         self.blocked_since
-            .is_some_and(|since| now.saturating_duration_since(since) >= patience)
+            .is_some_and(|since| now.saturating_duration_since(since) >= timeout)
     }
 }
 
@@ -470,12 +427,12 @@ fn extra_monitor_period(service: &Service) -> Duration {
 /// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
 /// check does not prolong it.
 fn monitor_period(service: &Service, view: &ServiceProgress) -> Duration {
-    if view.is_empty() {
+    if view.wanted == 0 {
         return Duration::ZERO;
     }
     let spec = service.spec.as_ref();
     let config = spec.and_then(|s| {
-        if view.is_rolling_back() {
+        if view.is_rollback {
             s.rollback
         } else {
             s.update

@@ -33,17 +33,17 @@ pub fn start_failure_reason(current: &Task, older: &[&Task]) -> Option<String> {
 
 /// Returns why a slot's last task is not restarted, if it failed. No newer task may be in the slot.
 pub fn no_restart_reason(last: &Task) -> Option<String> {
-    let has_failed = matches!(last.state(), TaskState::Failed | TaskState::Rejected);
-    has_failed.then(|| {
-        let what = match last.state() {
-            TaskState::Rejected => format!("{} was rejected", last.short_name()),
-            _ => format!("{} failed", last.short_name()),
-        };
-        format!("{what} and will not be restarted: {}", task_error(last))
-    })
+    let what = match last.state() {
+        TaskState::Rejected => "was rejected",
+        TaskState::Failed => "failed",
+        _ => return None,
+    };
+    let (name, error) = (last.short_name(), task_error(last));
+    Some(format!("{name} {what} and will not be restarted: {error}"))
 }
 
-fn task_error(task: &Task) -> &str {
+/// Returns the error in a task's status; empty if it has none.
+pub fn task_error(task: &Task) -> &str {
     task.status.as_ref().map_or("", |s| s.error.as_str())
 }
 

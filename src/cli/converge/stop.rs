@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Task};
 use tokio::time::Instant;
 
-use super::{LOOK_INTERVAL, fetch_service_state, hints};
+use super::{POLL_INTERVAL, fetch_service_state, hints};
 use crate::cli::{CommandError, Exit};
 use crate::ui::Progress;
 
@@ -52,7 +52,7 @@ pub async fn wait_until_stopped(
     progress: &mut Progress<'_>,
     client: &Client,
     id: &str,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Result<Vec<String>, CommandError> {
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
     loop {
@@ -75,12 +75,12 @@ pub async fn wait_until_stopped(
         if stopping.len() < fewest {
             (fewest, progress_at) = (stopping.len(), Instant::now());
         }
-        if let Some(patience) = patience.filter(|patience| progress_at.elapsed() >= *patience) {
+        if let Some(timeout) = timeout.filter(|timeout| progress_at.elapsed() >= *timeout) {
             return failed(format!(
-                "service {name} has not stopped after {patience:?}: {first}"
+                "service {name} has not stopped after {timeout:?}: {first}"
             ));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

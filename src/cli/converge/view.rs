@@ -13,7 +13,8 @@ use skep_proto::v1::{
     update_status::State,
 };
 
-use super::{hints, start_failures};
+use super::hints;
+use super::start_failures::{self, task_error};
 use crate::cli::rows::status_reason;
 use crate::cli::values::or_if_empty;
 use crate::ui::Progress;
@@ -29,11 +30,14 @@ const STATE_WIDTH: usize = 9;
 /// Current tasks of a service, one per slot or node.
 #[derive(Debug)]
 pub struct ServiceProgress {
-    wanted: u64,
-    running: u64,
-    is_global: bool,
-    is_stopped: bool,
-    is_rollback: bool,
+    /// Number of tasks that are to run.
+    pub wanted: u64,
+    /// Number of tasks that run and are to go on running, on nodes that are not down.
+    pub running: u64,
+    /// Whether the service is global and not stopped, but has no tasks.
+    lacks_nodes: bool,
+    /// Whether a rollback is in progress or paused.
+    pub is_rollback: bool,
     slots: Vec<SlotProgress>,
     /// Reasons of slots whose last task failed and is not restarted.
     given_up: Vec<String>,
@@ -99,11 +103,7 @@ impl ServiceProgress {
                 reason: status_reason(current).to_owned(),
                 unplaced: current.state() <= TaskState::Pending && current.verdict.is_some(),
                 node: hostname(&current.node_id),
-                last_error: older
-                    .first()
-                    .and_then(|t| t.status.as_ref())
-                    .map(|s| s.error.clone())
-                    .unwrap_or_default(),
+                last_error: older.first().map_or("", |t| task_error(t)).to_owned(),
                 never_starts: start_failures::start_failure_reason(current, older),
             });
         }
@@ -117,8 +117,7 @@ impl ServiceProgress {
                 service.replicas()
             },
             running,
-            is_global,
-            is_stopped: service.is_stopped(),
+            lacks_nodes: is_global && slots.is_empty() && !service.is_stopped(),
             is_rollback: service.update_status.as_ref().is_some_and(|u| {
                 matches!(u.state(), State::RollbackStarted | State::RollbackPaused)
             }),
@@ -129,31 +128,14 @@ impl ServiceProgress {
 
     /// Returns whether all wanted tasks run, and no others are left.
     pub fn is_converged(&self) -> bool {
-        self.running == self.wanted
-            && self.slots.len() as u64 == self.wanted
-            && !(self.is_global && self.wanted == 0 && !self.is_stopped)
-    }
-
-    /// Returns whether no tasks are wanted.
-    pub fn is_empty(&self) -> bool {
-        self.wanted == 0
-    }
-
-    /// Returns whether a rollback is in progress or paused.
-    pub fn is_rolling_back(&self) -> bool {
-        self.is_rollback
-    }
-
-    /// Returns the number of tasks that run and are to go on running, on nodes that are not down.
-    pub fn running_count(&self) -> u64 {
-        self.running
+        self.running == self.wanted && self.slots.len() as u64 == self.wanted && !self.lacks_nodes
     }
 
     /// Returns whether every missing task waits because the scheduler found no node for it.
     pub fn is_unschedulable(&self) -> bool {
         let waiting: Vec<&SlotProgress> = self.slots.iter().filter(|s| !s.counts).collect();
         if waiting.is_empty() {
-            return self.is_global && self.wanted == 0 && !self.is_stopped;
+            return self.lacks_nodes;
         }
         waiting.iter().all(|s| s.unplaced)
     }
@@ -190,8 +172,8 @@ impl ServiceProgress {
         .hint(hints::unscheduled_tasks_hint(name))
     }
 
-    /// Returns the error for a service without progress for `patience`.
-    pub fn stalled_error(&self, name: &str, patience: Duration) -> Error {
+    /// Returns the error for a service without progress for `timeout`.
+    pub fn stalled_error(&self, name: &str, timeout: Duration) -> Error {
         let why = self
             .slots
             .iter()
@@ -201,7 +183,7 @@ impl ServiceProgress {
             .map(|r| format!(": {r}"))
             .unwrap_or_default();
         Error::precondition(format!(
-            "service {name}: {} of {} tasks running, with no progress for {patience:?}{why}",
+            "service {name}: {} of {} tasks running, with no progress for {timeout:?}{why}",
             self.running, self.wanted
         ))
         .hint(hints::slow_tasks_hint(name))
@@ -214,7 +196,7 @@ impl ServiceProgress {
         } else {
             ""
         };
-        progress.set_header(&if self.is_global && self.wanted == 0 && !self.is_stopped {
+        progress.set_header(&if self.lacks_nodes {
             format!("overall progress: {prefix}waiting for new tasks")
         } else {
             format!(
@@ -227,17 +209,9 @@ impl ServiceProgress {
 
     fn progress_rows(&self, with_bars: bool) -> BTreeMap<String, String> {
         let all = self.slots.len() <= ROWS_MAX;
-        let shown: Vec<&SlotProgress> = self
-            .slots
-            .iter()
-            .filter(|s| all || !s.counts)
-            .take(ROWS_MAX)
-            .collect();
-        align_labelled_rows(
-            shown
-                .iter()
-                .map(|slot| (slot.label.as_str(), slot.to_progress_line(with_bars))),
-        )
+        let shown = self.slots.iter().filter(|s| all || !s.counts);
+        let rows = shown.map(|slot| (slot.label.as_str(), slot.to_progress_line(with_bars)));
+        align_labelled_rows(rows.take(ROWS_MAX))
     }
 }
 

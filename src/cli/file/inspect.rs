@@ -11,7 +11,7 @@ use skep_proto::v1::Kind;
 use super::{SecretOrConfigKind, StoredSecretOrConfig};
 use crate::cli::batch::fetch_each;
 use crate::cli::inspect::FormatFlag;
-use crate::cli::values::write_section;
+use crate::cli::values::{build_text, write_section};
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -54,19 +54,19 @@ pub async fn run<K: SecretOrConfigKind>(
 /// Formats a secret or config for `--pretty`, in Docker's layout.
 pub(super) fn format_pretty(kind: Kind, file: &StoredSecretOrConfig) -> String {
     let StoredSecretOrConfig { meta, spec } = file;
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "ID:\t\t\t{}", meta.id);
-    let _ = writeln!(text, "Name:\t\t\t{}", spec.name);
-    let labels = spec.labels.iter().map(|(k, v)| format!(" - {k}={v}"));
-    let _ = write_section(&mut text, "Labels:", labels);
-    if kind == Kind::Secret {
-        let _ = writeln!(text, "Driver:\t\t\t");
-    }
-    let _ = writeln!(text, "Created at:\t\t{}", human::utc(meta.created_at_ns));
-    let _ = writeln!(text, "Updated at:\t\t{}", human::utc(meta.updated_at_ns));
-    if kind == Kind::Config {
-        let _ = writeln!(text, "Data:\n{}", String::from_utf8_lossy(&spec.data));
-    }
-    text
+    build_text(|text| {
+        writeln!(text, "ID:\t\t\t{}", meta.id)?;
+        writeln!(text, "Name:\t\t\t{}", spec.name)?;
+        let labels = spec.labels.iter().map(|(k, v)| format!(" - {k}={v}"));
+        write_section(text, "Labels:", labels)?;
+        if kind == Kind::Secret {
+            writeln!(text, "Driver:\t\t\t")?;
+        }
+        writeln!(text, "Created at:\t\t{}", human::utc(meta.created_at_ns))?;
+        writeln!(text, "Updated at:\t\t{}", human::utc(meta.updated_at_ns))?;
+        if kind == Kind::Config {
+            writeln!(text, "Data:\n{}", String::from_utf8_lossy(&spec.data))?;
+        }
+        Ok(())
+    })
 }

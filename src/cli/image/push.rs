@@ -29,7 +29,7 @@ pub struct Args {
 }
 
 /// Timeout between two progress messages.
-const SILENCE_MAX: Duration = Duration::from_secs(960);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(960);
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
@@ -42,7 +42,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut nodes: BTreeMap<String, TakenImage> = BTreeMap::new();
     let mut progress = ui.progress(args.quiet);
     let ended = loop {
-        match tokio::time::timeout(SILENCE_MAX, news.message()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, news.message()).await {
             Ok(Ok(Some(pushed))) => {
                 nodes.insert(pushed.hostname, pushed.taken.unwrap_or_default());
                 let rows = nodes.iter();

@@ -1,12 +1,9 @@
 //! `skep import kube|nomad|marathon`: converts a manifest to a stack file.
 
-use std::path::{Path, PathBuf};
-
-use skep_compose::text;
-use skep_compose::{FileSource, LocalFileSystem};
-use skep_proto::{Error, Result};
+use std::path::PathBuf;
 
 use crate::cli::CommandResult;
+use crate::cli::values::read_text_file;
 use crate::import::{System, import};
 use crate::ui::Ui;
 
@@ -33,15 +30,8 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
         Command::Nomad(manifest) => (System::Nomad, &manifest.file),
         Command::Marathon(manifest) => (System::Marathon, &manifest.file),
     };
-    let imported = import(system, &read_manifest(file)?)?;
+    let imported = import(system, &read_text_file("FILE", file)?)?;
     ui.write_text(&imported.file.to_yaml()?)?;
     ui.print_warnings(&imported.remarks.into_lines());
     Ok(())
-}
-
-fn read_manifest(file: &Path) -> Result<String> {
-    let name = file.display();
-    let data = LocalFileSystem.read(file).map_err(|e| e.to_string());
-    let text = data.and_then(text::decode);
-    text.map_err(|e| Error::invalid("FILE", format!("{name}: {e}")))
 }

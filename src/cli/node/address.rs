@@ -12,7 +12,7 @@ use crate::ui::Ui;
 
 /// Time for the other managers to reach it at its new address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(15);
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Changes a manager's address, and waits until it is reached there. Warns if it is not yet.
 pub async fn change_manager_addr(
@@ -40,6 +40,6 @@ pub async fn change_manager_addr(
             ));
             return Ok(());
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

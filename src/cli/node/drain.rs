@@ -18,22 +18,22 @@ use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::{Progress, Ui};
 
 /// Polling interval for the tasks that leave the node.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a failed or blocked move may last, while no other one runs, before the wait fails.
-const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
+const STUCK_MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits until no tasks are left on `node` and its `planned` volumes have moved; zero `patience`
+/// Waits until no tasks are left on `node` and its `planned` volumes have moved; zero `timeout`
 /// means no timeout.
 pub async fn wait_until_drained(
     ui: &mut Ui,
     client: &Client,
     node: &str,
     planned: &[PlannedVolume],
-    patience: Duration,
+    timeout: Duration,
 ) -> CommandResult {
     let mut progress = ui.progress(false);
     let result = tokio::select! {
-        result = poll_until_drained(&mut progress, client, node, planned, patience) => result,
+        result = poll_until_drained(&mut progress, client, node, planned, timeout) => result,
         _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
     progress.finish();
@@ -45,7 +45,7 @@ async fn poll_until_drained(
     client: &Client,
     reference: &str,
     planned: &[PlannedVolume],
-    patience: Duration,
+    timeout: Duration,
 ) -> CommandResult {
     let since = Instant::now();
     let mut untroubled_at = since;
@@ -88,16 +88,16 @@ async fn poll_until_drained(
         }
         progress.set_footer(&format!("{counts} left on {name}"));
         match moves.trouble.filter(|_| !moves.is_active) {
-            Some(error) if untroubled_at.elapsed() >= TROUBLE_PATIENCE => {
+            Some(error) if untroubled_at.elapsed() >= STUCK_MOVE_TIMEOUT => {
                 return Err(CommandError::new(Exit::NotConverged, error));
             }
             Some(_) => {}
             None => untroubled_at = Instant::now(),
         }
-        if !patience.is_zero() && since.elapsed() >= patience {
-            return Err(timeout_error(name, &left, volumes, patience));
+        if !timeout.is_zero() && since.elapsed() >= timeout {
+            return Err(timeout_error(name, &left, volumes, timeout));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -105,7 +105,7 @@ fn timeout_error(
     name: &str,
     left: &[RemainingTask],
     volumes: Vec<String>,
-    patience: Duration,
+    timeout: Duration,
 ) -> CommandError {
     let stuck = left.iter().any(|l| l.is_stuck);
     let which: Vec<String> = left
@@ -115,7 +115,7 @@ fn timeout_error(
         .collect();
     let error = Error::precondition(format!(
         "{name} is not drained after {} s: {}",
-        patience.as_secs(),
+        timeout.as_secs(),
         which.join("; ")
     ))
     .hint(

@@ -10,14 +10,11 @@ use skep_proto::v1::Node;
 
 use super::drain::RemainingTask;
 use crate::cli::rows::capitalize;
-use crate::cli::values::{write_if_set, write_section};
+use crate::cli::values::{build_text, write_if_set, write_section};
 
 /// Returns the details of one node; `left` are the tasks still on it although it is drained.
 pub fn format_node(node: &Node, left: &[RemainingTask]) -> String {
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write_node(&mut text, node, left);
-    text
+    build_text(|text| write_node(text, node, left))
 }
 
 fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Result {
@@ -29,30 +26,21 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
     let label = |(key, value): (&String, &String)| format!(" - {key}={value}");
     write_section(text, "Labels:", spec.labels.iter().map(label))?;
     writeln!(text, "Hostname:              \t{}", description.hostname)?;
-    writeln!(
-        text,
-        "Joined at:             \t{}",
-        human::utc(node.meta().created_at_ns)
-    )?;
+    let joined = human::utc(node.meta().created_at_ns);
+    writeln!(text, "Joined at:             \t{joined}")?;
     writeln!(text, "Status:")?;
     writeln!(text, " State:\t\t\t{}", capitalize(node.state().word()))?;
     write_if_set(text, " Message:              \t", &status.message)?;
-    writeln!(
-        text,
-        " Availability:         \t{}",
-        capitalize(node.availability().word())
-    )?;
+    let availability = capitalize(node.availability().word());
+    writeln!(text, " Availability:         \t{availability}")?;
     let left = left.iter().map(|t| format!("  - {} {}", t.name, t.why));
     write_section(text, " Not drained yet:", left)?;
     writeln!(text, " Address:\t\t{}", status.addr)?;
     if let Some(manager) = &node.manager {
         writeln!(text, "Manager Status:")?;
         writeln!(text, " Address:\t\t{}", manager.addr)?;
-        writeln!(
-            text,
-            " Raft Status:\t\t{}",
-            capitalize(manager.reachability().word())
-        )?;
+        let reachability = capitalize(manager.reachability().word());
+        writeln!(text, " Raft Status:\t\t{reachability}")?;
         write_if_set(text, " Problem:\t\t", &manager.problem)?;
         let leader = if manager.leader { "Yes" } else { "No" };
         writeln!(text, " Leader:\t\t{leader}")?;

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use super::address::change_manager_addr;
 use super::{drain, volumes};
 use crate::cli::service::plan::DryRunFlags;
-use crate::cli::values::{parse_duration, parse_enum_value};
+use crate::cli::values::parse_duration;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -24,7 +24,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", value_parser = parse_enum_value::<Availability>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<Availability>)]
     availability: Option<Availability>,
     /// With --availability drain: wait until the node's tasks and volumes have left
     #[arg(long, requires = "availability")]
@@ -36,7 +36,7 @@ pub struct Args {
     #[command(flatten)]
     dry_run: DryRunFlags,
     /// Role of the node: worker or manager
-    #[arg(long, value_name = "ROLE", value_parser = parse_enum_value::<Role>)]
+    #[arg(long, value_name = "ROLE", value_parser = parse::parse_enum_variant::<Role>)]
     role: Option<Role>,
     /// Add or change a label (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
@@ -96,12 +96,12 @@ fn apply_permissions(args: &Args, spec: &mut NodeSpec) -> Result<()> {
         .hint(format!("remove {word} from either --allow or --disallow")));
     }
     let mut allow = spec.allow.unwrap_or_default();
-    args.allow
-        .iter()
-        .for_each(|p| p.set_allowed(&mut allow, true));
-    args.disallow
-        .iter()
-        .for_each(|p| p.set_allowed(&mut allow, false));
+    for permission in &args.allow {
+        permission.set_allowed(&mut allow, true);
+    }
+    for permission in &args.disallow {
+        permission.set_allowed(&mut allow, false);
+    }
     if spec.allow.is_some() || allow != NodePermissions::default() {
         spec.allow = Some(allow);
     }

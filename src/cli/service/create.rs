@@ -3,9 +3,7 @@
 use std::path::PathBuf;
 
 use skep_compose::parse::{self, HostEntry, KeyValuePair, PortSpec, Ulimit};
-use skep_compose::text;
 use skep_compose::variables::{EnvFileDialect, EnvFileParser};
-use skep_compose::{FileSource as _, LocalFileSystem};
 use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
@@ -18,6 +16,7 @@ use super::image::ImagePinningFlags;
 use super::plan::DryRunFlags;
 use super::{plan, registry};
 use crate::cli::converge::{WaitFlags, wait_for_convergence};
+use crate::cli::values::read_text_file;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -168,20 +167,15 @@ impl ListFlags {
 /// Reads one variable per line; skips empty lines and `#` comments.
 fn read_env_file(path: &std::path::Path) -> Result<Vec<String>> {
     let file = path.display().to_string();
-    let wrong = |why: String| Error::invalid("--env-file", why);
-    let text = LocalFileSystem
-        .read(path)
-        .map_err(|e| e.to_string())
-        .and_then(text::decode)
-        .map_err(|e| wrong(format!("{file}: {e}")))?;
+    let text = read_text_file("--env-file", path)?;
     let source = EnvFileParser {
         file: &file,
         rules: EnvFileDialect::Plain,
         outside: &|name| std::env::var(name).ok(),
         warnings: &mut Vec::new(),
     };
-    let found = source.read(&text);
-    let found = found.map_err(|e| wrong(format!("{}: {}", e.field, e.message)))?;
+    let invalid = |e: Error| Error::invalid("--env-file", format!("{}: {}", e.field, e.message));
+    let found = source.read(&text).map_err(invalid)?;
     let lines = found
         .into_iter()
         .map(|(name, value)| format!("{name}={value}"));

@@ -8,7 +8,7 @@ use skep_proto::v1::{ReplaceTask, RestartService, SetStopped, WriteResponse};
 use skep_proto::{Code, Error, Result};
 
 use crate::cli::batch::BatchOutcome;
-use crate::cli::converge::{WaitFlags, wait_for_all_services};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_all_services};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -38,9 +38,9 @@ pub struct RestartArgs {
 }
 
 pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
-    args.waiting = args.waiting.for_stop();
-    let verb = |service| build_set_stopped_request(service, true);
-    apply_to_each_service(args, &[&verb], ui, session).await
+    args.waiting = args.waiting.with_goal(WaitGoal::Stop);
+    let verb: RequestBuilder = |service| build_set_stopped_request(service, true);
+    apply_to_each_service(args, &[verb], ui, session).await
 }
 
 pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -53,8 +53,8 @@ pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> Comm
             Err(error) => return Err(error.into()),
         }
     }
-    let verb = |service| build_set_stopped_request(service, false);
-    apply_to_each_service(args, &[&verb], ui, session).await
+    let verb: RequestBuilder = |service| build_set_stopped_request(service, false);
+    apply_to_each_service(args, &[verb], ui, session).await
 }
 
 pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -62,9 +62,9 @@ pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> Comma
         waiting: args.waiting,
         services: args.services,
     };
-    let service = |service| Verb::RestartService(RestartService { service });
-    let task = |task| Verb::ReplaceTask(ReplaceTask { task });
-    apply_to_each_service(services, &[&service, &task], ui, session).await
+    let service: RequestBuilder = |service| Verb::RestartService(RestartService { service });
+    let task: RequestBuilder = |task| Verb::ReplaceTask(ReplaceTask { task });
+    apply_to_each_service(services, &[service, task], ui, session).await
 }
 
 fn build_set_stopped_request(service: String, stopped: bool) -> Verb {
@@ -72,13 +72,13 @@ fn build_set_stopped_request(service: String, stopped: bool) -> Verb {
 }
 
 /// Request that a reference is turned into.
-type RequestBuilder<'a> = &'a (dyn Fn(String) -> Verb + Sync);
+type RequestBuilder = fn(String) -> Verb;
 
 /// Sends the first of the requests for which there is such an object.
 async fn try_requests_in_order(
     client: &Client,
     reference: &str,
-    requests: &[RequestBuilder<'_>],
+    requests: &[RequestBuilder],
 ) -> Result<WriteResponse> {
     let mut unknown = None;
     for request in requests {
@@ -93,7 +93,7 @@ async fn try_requests_in_order(
 /// Sends all requests first, then waits for each service in turn.
 async fn apply_to_each_service(
     args: TargetServices,
-    requests: &[RequestBuilder<'_>],
+    requests: &[RequestBuilder],
     ui: &mut Ui,
     session: &Session,
 ) -> CommandResult {

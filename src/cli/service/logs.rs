@@ -17,7 +17,7 @@ use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::ui::Ui;
 
 /// Delay before a broken log stream is requested again.
-const PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Fetch the logs of a service or a task, in chronological order
 #[derive(Debug, clap::Args)]
@@ -66,17 +66,11 @@ pub(in crate::cli) struct LogFlags {
 }
 
 /// Number of lines to show; `None` for all.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct TailLimit(Option<u64>);
+type TailLimit = Option<u64>;
 
 fn parse_tail(text: &str) -> Result<TailLimit, String> {
-    match text {
-        "all" => Ok(TailLimit(None)),
-        _ => text
-            .parse()
-            .map(|n| TailLimit(Some(n)))
-            .map_err(|_| "expected a number of lines such as 100, or \"all\"".into()),
-    }
+    let limit = (text != "all").then(|| text.parse::<u64>()).transpose();
+    limit.map_err(|_| "expected a number of lines such as 100, or \"all\"".into())
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -98,7 +92,7 @@ pub(in crate::cli) async fn print_logs(
     let client = session.client().await?;
     let request = LogsRequest {
         follow: args.follow,
-        tail: args.tail.0,
+        tail: args.tail,
         since_ns,
         stdout: true,
         stderr: true,
@@ -142,7 +136,7 @@ pub(in crate::cli) async fn print_logs(
                     return Err(error.into());
                 }
                 ui.warning(&format!("{error}; some lines may be missing"));
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
                 lines = client
                     .logs(build_resume_request(&request, newest_ns))
                     .await?;

@@ -16,14 +16,11 @@ use skep_proto::v1::{
 };
 
 use super::flags::affinity_text;
-use crate::cli::values::{write_if_set, write_list, write_section};
+use crate::cli::values::{build_text, write_if_set, write_list, write_section};
 
 /// Formats one service; `networks` holds the names of the networks it may be on.
 pub fn format_service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write_service(&mut text, service, networks, now_ns);
-    text
+    build_text(|text| write_service(text, service, networks, now_ns))
 }
 
 fn write_service(

@@ -6,7 +6,7 @@ use skep_proto::v1::UpdateService;
 use skep_proto::v1::write_request::Verb;
 
 use super::plan::{self, DryRunFlags};
-use crate::cli::converge::{WaitFlags, wait_for_convergence};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -38,5 +38,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let response = client.write(verb).await?;
     ui.write_line(&args.service)?;
     ui.print_service_warnings(service.name(), &response.warnings);
-    wait_for_convergence(ui, &client, service.id(), &args.waiting.for_rollback()).await
+    let waiting = args.waiting.with_goal(WaitGoal::Rollback);
+    wait_for_convergence(ui, &client, service.id(), &waiting).await
 }

@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RunService;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::converge::{WaitFlags, wait_for_convergence};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -26,5 +26,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let response = client.write(verb).await?;
     ui.write_line(&args.service)?;
     ui.print_warnings(&response.warnings);
-    wait_for_convergence(ui, &client, &response.id, &args.waiting.for_job_run()).await
+    let waiting = args.waiting.with_goal(WaitGoal::Run);
+    wait_for_convergence(ui, &client, &response.id, &waiting).await
 }

@@ -7,8 +7,8 @@ use skep_proto::v1::write_request::Verb;
 
 use super::plan::{self, DryRunFlags};
 use crate::cli::batch::BatchOutcome;
-use crate::cli::converge::{WaitFlags, wait_for_all_services};
-use crate::cli::{CommandError, CommandResult, Session, completion};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_all_services};
+use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Scale services to a number of replicas
@@ -35,21 +35,14 @@ fn parse_scale(text: &str) -> Result<ScaleService, String> {
 
 /// Makes a dry run for each service; the highest exit status is the command's.
 async fn dry_run_each_service(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
-    let mut worst: Option<CommandError> = None;
+    let mut failures = Vec::new();
     for scale in &args.scales {
         let verb = Verb::ScaleService(scale.clone());
-        if let Err(ending) = plan::print_dry_run(ui, client, &args.dry_run, verb).await {
-            if let Some(error) = &ending.error {
-                ui.error(error);
-            }
-            if worst
-                .as_ref()
-                .is_none_or(|w| w.exit.status() < ending.exit.status())
-            {
-                worst = Some(CommandError::already_reported(ending.exit));
-            }
+        if let Err(error) = plan::print_dry_run(ui, client, &args.dry_run, verb).await {
+            failures.push(error.report(ui));
         }
     }
+    let worst = failures.into_iter().max_by_key(|error| error.exit.status());
     worst.map_or(Ok(()), Err)
 }
 
@@ -71,7 +64,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             scaled.push(response.id);
         }
     }
-    let waiting = args.waiting.for_scale();
+    let waiting = args.waiting.with_goal(WaitGoal::Scale);
     let converged = wait_for_all_services(ui, &client, &scaled, &waiting).await;
     each.finish().and(converged)
 }

@@ -7,15 +7,13 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ServiceSpec, UpdateService};
 use skep_proto::{Error, Result};
 
-use super::flags::{
-    CommandArgv, CommonFlags, container_mut, job, networks, order, parse_command, task_mut,
-};
+use super::flags::{CommandArgv, CommonFlags, container_mut, job, networks, order, task_mut};
 use super::image::ImagePinningFlags;
 use super::lists::{ListFlags, format_ports};
 use super::plan::DryRunFlags;
 use super::{plan, registry};
-use crate::cli::converge::{WaitFlags, wait_for_convergence};
-use crate::cli::{CommandError, CommandResult, Session, completion};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_convergence};
+use crate::cli::{CommandError, CommandResult, Session, completion, parse};
 use crate::ui::Ui;
 
 /// Update a service
@@ -32,7 +30,8 @@ pub struct Args {
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Arguments of the command, split into words as a shell does
-    #[arg(long, value_name = "COMMAND", value_parser = parse_command, allow_hyphen_values = true)]
+    #[arg(long, value_name = "COMMAND", value_parser = parse::split_shell_words,
+          allow_hyphen_values = true)]
     args: Option<CommandArgv>,
     /// Number of tasks, or of completions for a job
     #[arg(long, value_name = "N")]
@@ -109,7 +108,7 @@ fn apply_flags(args: &Args, spec: &mut ServiceSpec) -> Result<()> {
         container.image.clone_from(image);
     }
     if let Some(words) = &args.args {
-        container.args.clone_from(&words.0);
+        container.args.clone_from(words);
     }
     Ok(())
 }
@@ -193,7 +192,7 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
     ui.write_line(&args.service)?;
     ui.print_service_warnings(service.name(), &response.warnings);
     let waiting = if args.rollback {
-        args.waiting.for_rollback()
+        args.waiting.with_goal(WaitGoal::Rollback)
     } else {
         args.waiting
     };

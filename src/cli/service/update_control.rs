@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{SteerUpdate, steer_update::Action};
 
-use crate::cli::converge::{WaitFlags, wait_for_convergence};
+use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -60,7 +60,7 @@ pub async fn run(action: Action, args: Args, ui: &mut Ui, session: &Session) -> 
     let waiting = match action {
         Action::Promote => args.waiting,
         // A rollback may be resumed as well, so a completed one is no failure here.
-        _ => args.waiting.for_rollback(),
+        _ => args.waiting.with_goal(WaitGoal::Rollback),
     };
     send_update_action(action, &args.service, Some(&waiting), ui, session).await
 }

@@ -11,13 +11,14 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     ContainerSpec, CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment,
-    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec,
-    UpdateFile, UpdateService,
+    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, UpdateFile,
+    UpdateService,
 };
 
 use super::deployed::{DeployedStack, FILES};
 use crate::cli::CommandError;
 use crate::cli::rows::image_has_name;
+use crate::cli::service::flags::task_mut;
 use crate::cli::service::plan::{self, DryRunFlags};
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::ui::Ui;
@@ -202,6 +203,16 @@ pub fn orphaned_secrets_and_configs<'a>(
     surplus
 }
 
+/// Removes a service's references to the networks, secrets and configs that `is_new` selects.
+pub fn remove_references(spec: &mut ServiceSpec, is_new: impl Fn(Kind, &str) -> bool) {
+    let Some(task) = &mut spec.task else { return };
+    task.networks.retain(|n| !is_new(Kind::Network, &n.network));
+    for container in task.containers_mut() {
+        container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
+        container.configs.retain(|f| !is_new(Kind::Config, &f.name));
+    }
+}
+
 /// Describes the change to a secret or config; `None` if there is none.
 fn describe_file_change(
     file: &DesiredFile,
@@ -279,27 +290,19 @@ pub async fn print_deploy_plan(
     for service in &stack.services {
         let now = present.services.get(&service.spec.name);
         let mut spec = desired_spec(service, now);
+        let had_networks = spec.task.iter().any(|task| !task.networks.is_empty());
         // Omits references to missing objects, because a dry run with them would be refused.
-        let is_new = |kind, name: &str| new.contains(&(kind, name));
-        let mut has_stand_in = false;
-        if let Some(task) = &mut spec.task {
-            let networks = &mut task.networks;
-            let before = networks.len();
-            networks.retain(|n| !is_new(Kind::Network, &n.network));
-            // A service that scales to zero would be refused without a network to be woken on.
-            let sleeps = spec.scaling.as_ref().is_some_and(|s| s.min == 0);
-            let has_ports = spec.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
-            has_stand_in = sleeps && !has_ports && before > 0 && networks.is_empty();
-            if has_stand_in {
-                networks.push(NetworkAttachment {
-                    network: STAND_IN.to_owned(),
-                    ..NetworkAttachment::default()
-                });
-            }
-        }
-        for container in spec.task.iter_mut().flat_map(TaskSpec::containers_mut) {
-            container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
-            container.configs.retain(|f| !is_new(Kind::Config, &f.name));
+        remove_references(&mut spec, |kind, name| new.contains(&(kind, name)));
+        // A service that scales to zero would be refused without a network to be woken on.
+        let sleeps = spec.scaling.as_ref().is_some_and(|s| s.min == 0);
+        let has_ports = spec.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
+        let lost_networks = had_networks && spec.task.iter().all(|task| task.networks.is_empty());
+        let has_stand_in = sleeps && !has_ports && lost_networks;
+        if has_stand_in {
+            task_mut(&mut spec).networks.push(NetworkAttachment {
+                network: STAND_IN.to_owned(),
+                ..NetworkAttachment::default()
+            });
         }
         let mut plan = plan::request_plan(client, build_service_upsert(spec, now)).await?;
         remove_internal_dependency_warnings(stack, &mut plan.warnings);

@@ -118,7 +118,7 @@ async fn resolve_images(
     stack: &mut Stack,
     present: &DeployedStack,
 ) -> Result<(), Error> {
-    let mut unsettled = Vec::new();
+    let mut unresolved = Vec::new();
     for (index, service) in stack.services.iter_mut().enumerate() {
         let before = existing_task_spec(present, service);
         let own = (String::new(), service.build.as_ref(), service.must_build);
@@ -146,7 +146,7 @@ async fn resolve_images(
             };
             if (from_here || !stays) && !container.image.is_empty() {
                 container.image_id.clear();
-                unsettled.push(UnresolvedImage {
+                unresolved.push(UnresolvedImage {
                     service: index,
                     container: name,
                     pinning: ImagePinningFlags::new(from_here, false),
@@ -156,15 +156,15 @@ async fn resolve_images(
     }
     // Resolves names concurrently, as each may have to wait for a registry that does not answer.
     let services = &stack.services;
-    let meanings = unsettled.iter().map(|one| async move {
+    let resolved = unresolved.iter().map(|one| async move {
         let task = services.get(one.service).and_then(|s| s.spec.task.as_ref());
         match task.and_then(|task| task.container_named(&one.container)) {
             Some(container) => one.pinning.resolve_image(client, container).await,
             None => Ok(None),
         }
     });
-    let meanings = futures_util::future::join_all(meanings).await;
-    for (one, found) in unsettled.into_iter().zip(meanings) {
+    let resolved = futures_util::future::join_all(resolved).await;
+    for (one, found) in unresolved.into_iter().zip(resolved) {
         let Some(service) = stack.services.get_mut(one.service) else {
             continue;
         };
@@ -367,13 +367,7 @@ async fn wait_for_services(
             Ok(()) => {}
             // An interrupt ends the wait for the other services, too.
             Err(interrupted @ CommandError { error: None, .. }) => return Err(interrupted),
-            Err(CommandError {
-                exit,
-                error: Some(error),
-            }) => {
-                ui.error(&error);
-                end = end.and(Err(CommandError::already_reported(exit)));
-            }
+            Err(error) => end = end.and(Err(error.report(ui))),
         }
     }
     end

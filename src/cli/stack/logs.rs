@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_compose::NAMESPACE;
 use skep_proto::v1::LogsRequest;
 
-use super::{deployed, ps};
+use super::ps;
 use crate::cli::service::logs::{self, LogFlags};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -21,13 +21,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    if client
-        .services(vec![deployed::stack_filter(&args.stack)])
-        .await?
-        .is_empty()
-    {
-        return Err(ps::empty_stack_error(&client, &args.stack).await.into());
-    }
+    ps::fetch_stack_services(&client, &args.stack).await?;
     let meant = LogsRequest {
         labels: [(NAMESPACE.to_owned(), args.stack)].into(),
         ..LogsRequest::default()

@@ -2,8 +2,8 @@
 
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
-use skep_proto::Error;
-use skep_proto::v1::FilterTerm;
+use skep_proto::v1::{FilterTerm, Service};
+use skep_proto::{Code, Error, Result};
 
 use super::deployed;
 use crate::cli::rows::{NameResolver, TaskListFormat, count_services_by_stack};
@@ -25,12 +25,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let services = client
-        .services(vec![deployed::stack_filter(&args.stack)])
-        .await?;
-    if services.is_empty() {
-        return Err(empty_stack_error(&client, &args.stack).await.into());
-    }
+    let services = fetch_stack_services(&client, &args.stack).await?;
     let mut filters = args.filter;
     filters.push(deployed::stack_filter(&args.stack));
     let tasks = client.tasks(filters).await?;
@@ -39,18 +34,27 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .print(ui, tasks, &NameResolver::from_objects(services, nodes))
 }
 
-/// Returns the error for a stack without services.
-pub(super) async fn empty_stack_error(client: &Client, stack: &str) -> Error {
-    let lists = || "skep stack ls lists the existing stacks".to_owned();
-    Error::new(
-        skep_proto::Code::NotFound,
-        format!("nothing found in stack: {stack}"),
-    )
-    .hint(suggest_stack(client, stack).await.unwrap_or_else(lists))
+/// Fetches the services of a stack. Fails if it has none.
+pub(super) async fn fetch_stack_services(client: &Client, stack: &str) -> Result<Vec<Service>> {
+    let services = client.services(vec![deployed::stack_filter(stack)]).await?;
+    if !services.is_empty() {
+        return Ok(services);
+    }
+    let hint = suggest_stack(client, stack).await;
+    let hint = hint.unwrap_or_else(|| "skep stack ls lists the existing stacks".to_owned());
+    Err(Error::new(Code::NotFound, format!("nothing found in stack: {stack}")).hint(hint))
+}
+
+/// Says that a stack has no objects, where that is no error.
+pub(super) async fn report_empty_stack(ui: &mut Ui, client: &Client, stack: &str) {
+    ui.status(&format!("Nothing found in stack: {stack}"));
+    if let Some(hint) = suggest_stack(client, stack).await {
+        ui.hint(&hint);
+    }
 }
 
 /// Returns a hint with the stacks that an unknown name resembles, or whose service it names.
-pub(super) async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
+async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
     let services = client.service_summaries(Vec::new()).await.ok()?;
     let stacks = count_services_by_stack(&services);
     let names = || stacks.iter().map(|(name, _)| *name);

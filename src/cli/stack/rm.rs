@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
+use skep_proto::Error;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
-use skep_proto::v1::WriteResponse;
-use skep_proto::{Code, Error};
 use tokio::time::Instant;
 
 use super::apply;
 use super::deployed::{DeployedStack, FILES};
+use crate::cli::batch::BatchOutcome;
 use crate::cli::values::parse_duration;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion, exit_if_failed};
+use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
 /// Polling interval while tasks stop.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Remove stacks, with their networks, secrets and configs
 #[derive(Debug, clap::Args)]
@@ -40,21 +40,18 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut failed = false;
+    let mut each = BatchOutcome::default();
     let mut gone = BTreeSet::new();
     for name in &args.stacks {
         let present = DeployedStack::fetch(&client, name).await?;
         if present.is_empty() {
-            ui.status(&format!("Nothing found in stack: {name}"));
-            if let Some(hint) = super::ps::suggest_stack(&client, name).await {
-                ui.hint(&hint);
-            }
+            super::ps::report_empty_stack(ui, &client, name).await;
             continue;
         }
         for service in present.services.values() {
             ui.write_line(&format!("Removing service {}", service.name()))?;
             let verb = apply::remove_service_request(service);
-            if report_removal_result(ui, client.write(verb).await, &mut failed) {
+            if each.record_if_found(ui, client.write(verb).await).is_some() {
                 gone.insert(service.id().to_owned());
             }
         }
@@ -62,14 +59,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             for file in present.secrets_or_configs(kind).values() {
                 ui.write_line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
                 let verb = apply::remove_file_request(kind, file);
-                report_removal_result(ui, client.write(verb).await, &mut failed);
+                each.record_if_found(ui, client.write(verb).await);
             }
         }
         // Networks can be removed while tasks on them are still stopping.
         for network in present.networks.values() {
             ui.write_line(&format!("Removing network {}", network.name()))?;
             let verb = apply::remove_network_request(network);
-            report_removal_result(ui, client.write(verb).await, &mut failed);
+            each.record_if_found(ui, client.write(verb).await);
         }
     }
     if !(args.detach || gone.is_empty()) {
@@ -81,31 +78,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
     }
-    exit_if_failed(failed)
+    each.finish()
 }
 
-/// Whether the object existed and was removed. Reports other failures.
-fn report_removal_result(
-    ui: &mut Ui,
-    removed: Result<WriteResponse, Error>,
-    failed: &mut bool,
-) -> bool {
-    match removed {
-        Ok(_) => return true,
-        Err(error) if error.code() == Code::NotFound => {}
-        Err(error) => {
-            ui.error(&error);
-            *failed = true;
-        }
-    }
-    false
-}
-
-/// Waits until no task of these services is left on a node; zero `patience` means no timeout.
+/// Waits until no task of these services is left on a node; zero `timeout` means no timeout.
 async fn wait_until_removed(
     client: &Client,
     services: &BTreeSet<String>,
-    patience: Duration,
+    timeout: Duration,
 ) -> CommandResult {
     let started = Instant::now();
     loop {
@@ -114,9 +94,9 @@ async fn wait_until_removed(
         let Some(first) = tasks.first() else {
             return Ok(());
         };
-        if !patience.is_zero() && started.elapsed() >= patience {
+        if !timeout.is_zero() && started.elapsed() >= timeout {
             let message = format!(
-                "the stack was removed, but after {patience:?} {} tasks remain, such as {}",
+                "the stack was removed, but after {timeout:?} {} tasks remain, such as {}",
                 tasks.len(),
                 first.short_name(),
             );
@@ -124,6 +104,6 @@ async fn wait_until_removed(
             let error = Error::timeout(message).hint(hint);
             return Err(CommandError::new(Exit::NotConverged, error));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

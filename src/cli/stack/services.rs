@@ -31,10 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     filters.push(deployed::stack_filter(&args.stack));
     let services = client.service_summaries(filters).await?;
     if services.is_empty() {
-        ui.status(&format!("Nothing found in stack: {}", args.stack));
-        if let Some(hint) = super::ps::suggest_stack(&client, &args.stack).await {
-            ui.hint(&hint);
-        }
+        super::ps::report_empty_stack(ui, &client, &args.stack).await;
         return Ok(());
     }
     ls::print_service_table(ui, &client, services, args.format.as_deref(), args.quiet).await

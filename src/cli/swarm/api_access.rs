@@ -9,6 +9,7 @@ use skep_proto::v1::{Cluster, IssueOperatorRequest};
 use skep_proto::{Code, Error, Result, human};
 
 use crate::cli::Session;
+use crate::cli::context::create::bundle_from_response;
 use crate::ui::Ui;
 
 /// Remaining lifetime below which the context of a manager's user is replaced: 30 days.
@@ -134,15 +135,7 @@ async fn ensure_local_user_context(client: &Client, ui: &mut Ui) -> Result<(Bund
     let issued = client.call_with_timeout(local.issue_operator(request));
     let mut issued = issued.await?;
     issued.managers.sort_by_key(|m| m.node_id != info.node_id);
-    let text = |pem: Vec<u8>| String::from_utf8_lossy(&pem).into_owned();
-    let bundle = Bundle {
-        name: name.clone(),
-        cluster_id: issued.cluster_id,
-        managers: issued.managers.into_iter().map(|m| m.addr).collect(),
-        root_pem: text(issued.root_pem),
-        cert_pem: text(issued.cert_pem),
-        key_pem: text(issued.key_pem),
-    };
+    let bundle = bundle_from_response(&name, issued);
     if is_saved {
         contexts.replace(&bundle)?;
     } else {

@@ -17,7 +17,7 @@ use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
 use crate::ui::{Progress, Ui};
 
 /// Polling interval for the progress of a rotation.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Show the swarm's root certificate, or rotate it
 #[derive(Debug, clap::Args)]
@@ -123,7 +123,7 @@ fn root_certificate(cluster: &Cluster) -> Result<&[u8]> {
 async fn wait_for_rotation(
     progress: &mut Progress<'_>,
     client: &Client,
-    patience: Duration,
+    timeout: Duration,
 ) -> CommandResult {
     let started = Instant::now();
     loop {
@@ -138,14 +138,14 @@ async fn wait_for_rotation(
         if root.previous_pem.is_empty() {
             return Ok(());
         }
-        if !patience.is_zero() && started.elapsed() >= patience {
+        if !timeout.is_zero() && started.elapsed() >= timeout {
             return Err(CommandError::new(
                 Exit::NotConverged,
                 rotation_timeout_error(&waiting),
             ));
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => {
                 progress.set_footer("Operation continuing in background.");
                 return Err(CommandError::already_reported(Exit::NotConverged));

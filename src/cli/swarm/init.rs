@@ -4,8 +4,7 @@ use skep_proto::v1::{Availability, ClusterSpec, InitRequest};
 
 use super::unlock_key;
 use super::update::Settings;
-use crate::cli::values::parse_enum_value;
-use crate::cli::{CommandResult, Session};
+use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Initialize a swarm on this host
@@ -18,7 +17,8 @@ pub struct Args {
     #[arg(long, value_name = "ADDR[:PORT]")]
     listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active",
+          value_parser = parse::parse_enum_variant::<Availability>)]
     availability: Availability,
     /// Create a new swarm from this manager's state alone, when the others are lost
     #[arg(long)]

@@ -8,8 +8,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::transport::with_default_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
 
-use crate::cli::values::parse_enum_value;
-use crate::cli::{CommandError, CommandResult, Session};
+use crate::cli::{CommandError, CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Join this host to a swarm as a node
@@ -28,7 +27,8 @@ pub struct Args {
     #[arg(long, value_name = "ADDR[:PORT]")]
     listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active",
+          value_parser = parse::parse_enum_variant::<Availability>)]
     availability: Availability,
     /// Address of a manager; several are tried in turn
     #[arg(value_name = "HOST[:PORT]", required = true)]

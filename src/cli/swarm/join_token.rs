@@ -15,7 +15,6 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -29,7 +28,7 @@ pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     /// Role that nodes join with: worker or manager
-    #[arg(value_name = "ROLE", value_parser = parse_enum_value::<Role>, required = true)]
+    #[arg(value_name = "ROLE", value_parser = parse::parse_enum_variant::<Role>, required = true)]
     role: Option<Role>,
     /// Label of the nodes that join with this token (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]

@@ -5,6 +5,7 @@ use skep_proto::backup::DESTINATION_PROBLEM;
 use skep_proto::v1::ClusterSpec;
 
 use crate::backup::Recipient;
+use crate::cli::service::flags::set_if_some;
 use crate::ui::Ui;
 
 /// Settings of scheduled backups, for `init` and `update`.
@@ -77,13 +78,8 @@ impl BackupFlags {
             return;
         }
         let backup = spec.backup.get_or_insert_default();
-        let set = |field: &mut String, value: Option<&str>| {
-            if let Some(value) = value {
-                value.clone_into(field);
-            }
-        };
-        set(&mut backup.cron, cron);
-        set(&mut backup.timezone, self.backup_timezone.as_deref());
+        set_if_some(&mut backup.cron, cron.map(str::to_owned));
+        set_if_some(&mut backup.timezone, self.backup_timezone.clone());
         if !self.backup_recipient.is_empty() {
             let keys = self.backup_recipient.iter().map(ToString::to_string);
             backup.recipients = keys.collect();

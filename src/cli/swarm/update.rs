@@ -8,6 +8,7 @@ use skep_proto::v1::{ClusterSpec, PlacementStrategy, UpdateCluster};
 
 use super::schedule::BackupFlags;
 use super::{unlock_key, unsupported};
+use crate::cli::service::flags::set_if_some;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -78,21 +79,19 @@ impl Settings {
             let driver = spec.log_driver.get_or_insert_default();
             parse::update_log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
         }
-        spec.autolock = self.autolock.unwrap_or(spec.autolock);
-        spec.preemption = self.preemption.unwrap_or(spec.preemption);
-        spec.ignore_volumes = self.ignore_volumes.unwrap_or(spec.ignore_volumes);
+        set_if_some(&mut spec.autolock, self.autolock);
+        set_if_some(&mut spec.preemption, self.preemption);
+        set_if_some(&mut spec.ignore_volumes, self.ignore_volumes);
         if let Some(strategy) = self.placement_strategy {
             spec.set_strategy(strategy);
         }
-        spec.forget_nodes_after_ns = self
-            .forget_nodes_after
-            .unwrap_or(spec.forget_nodes_after_ns);
+        set_if_some(&mut spec.forget_nodes_after_ns, self.forget_nodes_after);
         let mut rebalance = spec.rebalance.unwrap_or_default();
         if let Some(word) = &self.rebalance {
             rebalance.enabled = word == "on";
         }
         rebalance.cool_down_ns = self.rebalance_cool_down.or(rebalance.cool_down_ns);
-        rebalance.max_moves = self.rebalance_max_moves.unwrap_or(rebalance.max_moves);
+        set_if_some(&mut rebalance.max_moves, self.rebalance_max_moves);
         if rebalance != Default::default() || spec.rebalance.is_some() {
             spec.rebalance = Some(rebalance);
         }

@@ -22,7 +22,7 @@ use crate::cli::{CommandResult, Session, completion};
 use crate::ui::{Progress, Ui};
 
 /// Minimum time between two updates of the progress.
-const TELL_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Back up a volume to a file, from whichever node has it
 ///
@@ -236,7 +236,7 @@ impl<'a> CopyProgress<'a> {
     }
 
     pub fn set_bytes(&mut self, bytes: i64) {
-        if self.progress.is_interactive() && self.last.elapsed() > TELL_INTERVAL {
+        if self.progress.is_interactive() && self.last.elapsed() > PROGRESS_INTERVAL {
             self.last = Instant::now();
             let text = format!("{}: {}", self.name, human::bytes(bytes));
             self.progress

@@ -29,7 +29,7 @@ use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Maximum time without data from the manager that has the backup.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for a task to run with the recovered volume.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of failed tasks after which the wait ends.
@@ -293,7 +293,7 @@ struct RemoteFileReader {
 impl Read for RemoteFileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && !self.has_ended {
-            let next = async { tokio::time::timeout(SILENCE_MAX, self.line.from.next()).await };
+            let next = async { tokio::time::timeout(IDLE_TIMEOUT, self.line.from.next()).await };
             let silent = |_| io::Error::other("the manager stopped sending the backup file");
             match self.runtime.block_on(next).map_err(silent)? {
                 Ok(ContainerMessage::Data(data)) => self.piece = data.data,

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use skep_client::{Client, filter_term};
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, NetworkAddress, Node, Task, TaskState};
 use skep_proto::{Code, Error, Result};
+
+use crate::cli::service::reach::fetch_tasks;
 
 /// Maximum source tasks of a service, each on a different node.
 const SOURCES_MAX: usize = 8;
@@ -17,27 +19,17 @@ pub async fn find_source_tasks(
     nodes: &[Node],
     reference: &str,
 ) -> Result<Vec<Task>> {
-    let mut tasks = match client.service(reference).await {
-        Ok(service) => {
-            client
-                .tasks(vec![filter_term("service", service.id())])
-                .await?
+    let mut tasks = match fetch_tasks(client, reference).await {
+        Err(error) if error.code() == Code::NotFound => {
+            let on_node = |node| task_from_standalone_container(node, reference);
+            let found = Vec::from_iter(nodes.iter().filter_map(on_node).take(SOURCES_MAX));
+            return if found.is_empty() {
+                Err(error)
+            } else {
+                Ok(found)
+            };
         }
-        Err(error) if error.code() == Code::NotFound => match client.task(reference).await {
-            Ok(task) => vec![task],
-            Err(error) => {
-                let containers = nodes
-                    .iter()
-                    .filter_map(|node| task_from_standalone_container(node, reference));
-                let containers: Vec<Task> = containers.take(SOURCES_MAX).collect();
-                return if error.code() == Code::NotFound && !containers.is_empty() {
-                    Ok(containers)
-                } else {
-                    Err(error)
-                };
-            }
-        },
-        Err(error) => return Err(error),
+        tasks => tasks?,
     };
     let mut nodes = BTreeSet::new();
     tasks.sort_by_key(|task| task.slot);

@@ -6,21 +6,15 @@ use skep_proto::v1::TaskSpec;
 
 use super::plain;
 
-/// Command, split into words.
-#[derive(Debug, Clone)]
-pub struct CommandArgv(pub Vec<String>);
-
-/// Splits a command into words as a shell does.
-pub fn parse_command(text: &str) -> Result<CommandArgv, String> {
-    parse::split_shell_words(text).map(CommandArgv)
-}
+/// Command, split into words. The alias keeps clap from taking each word for a value of the flag.
+pub type CommandArgv = Vec<String>;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Container")]
 pub struct Flags {
     /// Overwrite the image's ENTRYPOINT; split into words as a shell does
-    #[arg(long, value_name = "COMMAND", value_parser = parse_command)]
+    #[arg(long, value_name = "COMMAND", value_parser = parse::split_shell_words)]
     entrypoint: Option<CommandArgv>,
     #[command(flatten)]
     plain: plain::Flags<{ HelpSection::Container as u8 }>,
@@ -42,7 +36,7 @@ impl Flags {
         }
         let container = task.container.get_or_insert_default();
         if let Some(words) = &self.entrypoint {
-            container.command.clone_from(&words.0);
+            container.command.clone_from(words);
         }
         self.plain.apply(container);
         self.draining.apply(container);

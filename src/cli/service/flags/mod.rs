@@ -19,7 +19,7 @@ mod rollout;
 mod scaling;
 mod unsupported;
 
-pub use container::{CommandArgv, parse_command};
+pub use container::CommandArgv;
 pub use files::{SecretConfigFlags, SecretConfigUpdateFlags};
 pub use placement::{
     CreateFlags as PlacementLists, UpdateFlags as PlacementChanges,
@@ -97,7 +97,7 @@ pub fn task_mut(spec: &mut ServiceSpec) -> &mut TaskSpec {
 }
 
 /// Overwrites `place` with `value`, if there is one.
-fn set_if_some<T>(place: &mut T, value: Option<T>) {
+pub fn set_if_some<T>(place: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *place = value;
     }

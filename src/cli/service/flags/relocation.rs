@@ -22,24 +22,16 @@ pub struct Flags {
 }
 
 /// Value of `--max-unavailable`; `None` for no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct MaxUnavailableArg(Option<u64>);
+type MaxUnavailableArg = Option<u64>;
 
 fn parse_max_unavailable(text: &str) -> Result<MaxUnavailableArg, String> {
-    match text {
-        "none" => Ok(MaxUnavailableArg(None)),
-        number => number
-            .parse()
-            .map(|n| MaxUnavailableArg(Some(n)))
-            .map_err(|_| "expected a number, or \"none\"".to_owned()),
-    }
+    let limit = (text != "none").then(|| text.parse::<u64>()).transpose();
+    limit.map_err(|_| "expected a number, or \"none\"".to_owned())
 }
 
 impl Flags {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) {
-        if let Some(limit) = self.max_unavailable {
-            spec.max_unavailable = limit.0;
-        }
+        super::set_if_some(&mut spec.max_unavailable, self.max_unavailable);
         if self.on_disconnect.is_none() && self.replace_after.is_none() && self.when_back.is_none()
         {
             return;

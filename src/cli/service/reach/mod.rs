@@ -77,17 +77,21 @@ async fn forward_resizes(to: ContainerSender) {
     }
 }
 
-/// Returns the running tasks of `reference`: all of a service, or a single one.
-async fn fetch_running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
-    let mut tasks = match client.service(reference).await {
+/// Returns the tasks of `reference`: all of a service, or a single one.
+pub async fn fetch_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
+    match client.service(reference).await {
         Ok(service) => {
-            client
-                .tasks(vec![filter_term("service", service.id())])
-                .await?
+            let of_service = filter_term("service", service.id());
+            client.tasks(vec![of_service]).await
         }
-        Err(error) if error.code() == Code::NotFound => vec![client.task(reference).await?],
-        Err(error) => return Err(error),
-    };
+        Err(error) if error.code() == Code::NotFound => Ok(vec![client.task(reference).await?]),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the running tasks of a service or a task. Fails if there are none.
+async fn fetch_running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
+    let mut tasks = fetch_tasks(client, reference).await?;
     tasks.retain(|task| task.state() == TaskState::Running);
     tasks.sort_by_key(|task| (!task.is_live(), task.slot, task.short_name()));
     if tasks.is_empty() {

@@ -10,11 +10,12 @@ use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
 
 use super::fetch_running_tasks;
-use crate::cli::{CommandResult, Session, completion, exit_if_failed};
+use crate::cli::batch::BatchOutcome;
+use crate::cli::{CommandResult, Session, completion};
 use crate::ui::{Ui, table};
 
 /// Maximum concurrent requests to containers.
-const AT_ONCE: usize = 16;
+const REQUESTS_MAX: usize = 16;
 
 /// Display the running processes of a service's tasks, on all nodes
 #[derive(Debug, clap::Args)]
@@ -43,22 +44,23 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let tasks = fetch_running_tasks(&client, &args.reference).await?;
     let options = args.options.join(" ");
-    let asked = tasks
+    let requests = tasks
         .iter()
         .map(|task| fetch_processes(&client, task, &options));
-    let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-    let (mut rows, mut failed) = (Vec::new(), false);
-    for (task, answer) in tasks.iter().zip(answers) {
-        match answer {
-            Ok((node, found)) => add_process_rows(&mut rows, &task.short_name(), &node, found),
-            Err(error) => {
-                failed = true;
-                ui.error(&error.on(format!("task {}", task.short_name())));
-            }
+    let responses: Vec<_> = stream::iter(requests)
+        .buffered(REQUESTS_MAX)
+        .collect()
+        .await;
+    let (mut rows, mut each) = (Vec::new(), BatchOutcome::default());
+    for (task, response) in tasks.iter().zip(responses) {
+        let name = task.short_name();
+        let response = response.map_err(|error| error.on(format!("task {name}")));
+        if let Some((node, found)) = each.record(ui, response) {
+            add_process_rows(&mut rows, &name, &node, found);
         }
     }
     ui.write_text(&table::align_columns(&rows))?;
-    exit_if_failed(failed)
+    each.finish()
 }
 
 async fn fetch_processes(
@@ -70,8 +72,8 @@ async fn fetch_processes(
         arguments: options.to_owned(),
     });
     let line = client.open_container_stream(task.id(), what).await?;
-    let said = line.from.read_to_end().await?;
-    let found = serde_json::from_slice(&said).map_err(|e| {
+    let body = line.from.read_to_end().await?;
+    let found = serde_json::from_slice(&body).map_err(|e| {
         Error::internal(format!("invalid process list from the Docker Engine: {e}"))
     })?;
     Ok((line.names.hostname, found))

@@ -35,7 +35,7 @@ pub struct Args {
 struct BackupSummary {
     version: u64,
     bytes: i64,
-    kinds: BTreeMap<i32, u64>,
+    kinds: BTreeMap<Kind, u64>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -91,7 +91,7 @@ async fn write_backup(
                 Item::Head(head) => written.version = head.version,
                 Item::Object(object) => {
                     let kind = object.kind().unwrap_or_default();
-                    *written.kinds.entry(kind.into()).or_default() += 1;
+                    *written.kinds.entry(kind).or_default() += 1;
                 }
             }
         }
@@ -108,11 +108,8 @@ async fn write_backup(
 }
 
 /// Formats object counts, such as `2 nodes, 1 service`.
-pub(super) fn format_counts(kinds: &BTreeMap<i32, u64>) -> String {
-    let of = |(kind, count): (&i32, &u64)| {
-        let kind = Kind::try_from(*kind).unwrap_or_default();
-        (kind != Kind::Cluster).then(|| format_count(*count, kind.word()))
-    };
-    let counted: Vec<String> = kinds.iter().filter_map(of).collect();
-    counted.join(", ")
+pub(super) fn format_counts(kinds: &BTreeMap<Kind, u64>) -> String {
+    let shown = kinds.iter().filter(|(kind, _)| **kind != Kind::Cluster);
+    let counts = shown.map(|(kind, count)| format_count(*count, kind.word()));
+    counts.collect::<Vec<_>>().join(", ")
 }

@@ -38,14 +38,14 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
         .read_decryption_key(&input, args.file == Path::new("-"))
         .await?;
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
-    let mut kinds: BTreeMap<i32, u64> = BTreeMap::new();
+    let mut kinds: BTreeMap<Kind, u64> = BTreeMap::new();
     input
         .decrypt(opener.as_ref())?
         .for_each_item(|item| match item {
             Item::Head(found) => head = found,
             Item::Object(object) => {
                 let kind = object.kind().unwrap_or_default();
-                *kinds.entry(kind.into()).or_default() += 1;
+                *kinds.entry(kind).or_default() += 1;
                 if kind != Kind::Task {
                     rows.push(BackupObjectRow::from_object(&object, kind));
                 }

@@ -13,12 +13,11 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::only::{BackupSource, ObjectSelector};
+use self::only::ObjectSelector;
 use super::backup::secret::DecryptionFlags;
 use crate::backup::{BackupInput, DecryptedContent};
 use crate::cli::converge::WaitFlags;
-use crate::cli::values::parse_enum_value;
-use crate::cli::{CommandResult, Session};
+use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Timeout for reading the backup to its end, after the daemon has answered.
@@ -62,7 +61,8 @@ pub struct Args {
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active",
+          value_parser = parse::parse_enum_variant::<Availability>)]
     availability: Availability,
 }
 
@@ -79,12 +79,7 @@ impl Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if !args.only.is_empty() {
-        let source = BackupSource {
-            content: args.open_backup(true).await?,
-            may_be_other: args.from_other_swarm,
-        };
-        let apply = args.apply.then_some(&args.waiting);
-        return only::run(ui, &client, source, &args.only, apply).await;
+        return only::run(&args, ui, &client).await;
     }
     client.daemon_client("swarm restore")?;
     if client.info().await?.state() != SwarmState::Inactive {

@@ -14,12 +14,13 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
+use super::Args;
 use super::volumes::BackedUpVolumes;
 use crate::backup::DecryptedContent;
 use crate::cli::CommandResult;
-use crate::cli::converge::{WaitFlags, wait_for_convergence};
+use crate::cli::converge::wait_for_convergence;
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
-use crate::cli::stack::apply::build_service_upsert;
+use crate::cli::stack::apply::{build_service_upsert, remove_references};
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
 use crate::ui::Ui;
@@ -44,13 +45,6 @@ pub fn parse_selector(text: &str) -> std::result::Result<ObjectSelector, String>
     selector.ok_or_else(|| "expected service/NAME, secret/NAME, config/NAME or network/NAME".into())
 }
 
-/// Backup that objects are restored from.
-pub struct BackupSource {
-    pub content: DecryptedContent,
-    /// Whether it may be one of another swarm.
-    pub may_be_other: bool,
-}
-
 /// Objects to restore, as read from the backup.
 #[derive(Default)]
 struct SelectedObjects {
@@ -67,39 +61,35 @@ pub(super) struct RestoreStep {
     pub verb: Option<Verb>,
 }
 
-/// Shows how restoring the objects would change the swarm, and with `apply` restores them.
-pub async fn run(
-    ui: &mut Ui,
-    client: &Client,
-    source: BackupSource,
-    wanted: &[ObjectSelector],
-    apply: Option<&WaitFlags>,
-) -> CommandResult {
-    let file = source.content.file_name().to_owned();
-    let mut taken = read_selected_objects(source.content, wanted)?;
-    if !source.may_be_other {
-        require_same_swarm(&file, &taken.head, client.cluster().await?.id())?;
+/// Shows how restoring the objects would change the swarm, and with `--apply` restores them.
+pub async fn run(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
+    let content = args.open_backup(true).await?;
+    let file = content.file_name().to_owned();
+    let mut selected = read_selected_objects(content, &args.only)?;
+    if !args.from_other_swarm {
+        require_same_swarm(&file, &selected.head, client.cluster().await?.id())?;
     }
-    taken.sort_by_dependencies(wanted)?;
+    selected.sort_by_dependencies(&args.only)?;
     let mut outcome = DryRunOutcome::Nothing;
     let mut verbs = Vec::new();
     // Objects still to be created; even a dry run that refers to them would be refused.
     let mut new: BTreeSet<(Kind, String)> = BTreeSet::new();
-    for object in &taken.objects {
+    for object in &selected.objects {
         if let Some(object::Object::Service(service)) = &object.object {
-            for step in taken.volumes.plan_steps(client, service.id()).await? {
+            for step in selected.volumes.plan_steps(client, service.id()).await? {
                 ui.write_line(&step.what)?;
                 if let Some(verb) = step.verb {
                     outcome = outcome.max(DryRunOutcome::Something);
                     verbs.push(verb);
                 }
             }
-            let (spec, now) = (
-                replace_ids_with_names(service, &taken),
-                fetch_current_service(client, service).await?,
-            );
-            let foreseen =
-                build_service_upsert(remove_object_references(&spec, &new), now.as_ref());
+            let spec = replace_ids_with_names(service, &selected);
+            let now = fetch_current_service(client, service).await?;
+            let mut planned = spec.clone();
+            remove_references(&mut planned, |kind, name| {
+                new.contains(&(kind, name.to_owned()))
+            });
+            let foreseen = build_service_upsert(planned, now.as_ref());
             let plan = plan::request_plan(client, foreseen).await?;
             outcome = outcome.max(plan::print_plan(ui, &DryRunFlags::default(), &plan)?);
             verbs.push(build_service_upsert(spec, now.as_ref()));
@@ -115,12 +105,12 @@ pub async fn run(
             verbs.push(verb);
         }
     }
-    let Some(waiting) = apply else {
+    if !args.apply {
         if outcome > DryRunOutcome::Nothing {
             ui.hint("nothing was changed; add --apply to make these changes");
         }
         return outcome.into_result();
-    };
+    }
     for verb in verbs {
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
         let response = client.write(verb).await?;
@@ -129,7 +119,7 @@ pub async fn run(
             &response.warnings,
         );
         if is_service {
-            wait_for_convergence(ui, client, &response.id, waiting).await?;
+            wait_for_convergence(ui, client, &response.id, &args.waiting).await?;
         }
     }
     Ok(())
@@ -140,19 +130,21 @@ fn read_selected_objects(
     content: DecryptedContent,
     wanted: &[ObjectSelector],
 ) -> Result<SelectedObjects> {
-    let mut taken = SelectedObjects::default();
+    let mut selected = SelectedObjects::default();
     content.for_each_item(|item| {
         let object = match item {
             Item::Head(head) => {
-                taken.head = head;
+                selected.head = head;
                 return;
             }
             Item::Object(object) => object,
         };
         let (kind, name) = (object.kind().unwrap_or_default(), display_name(&object));
-        taken.volumes.add_object(&object);
+        selected.volumes.add_object(&object);
         if kind == Kind::Network {
-            taken.networks.insert(object.id().to_owned(), name.clone());
+            selected
+                .networks
+                .insert(object.id().to_owned(), name.clone());
         }
         let is_current = match &object.object {
             Some(object::Object::Secret(secret)) => secret.superseded_by.is_empty(),
@@ -161,10 +153,10 @@ fn read_selected_objects(
             _ => true,
         };
         if is_current && wanted.contains(&ObjectSelector { kind, name }) {
-            taken.objects.push(*object);
+            selected.objects.push(*object);
         }
     })?;
-    Ok(taken)
+    Ok(selected)
 }
 
 /// Refuses the backup of another swarm, whose objects may share no more than their names with those
@@ -258,33 +250,19 @@ async fn fetch_current_service(client: &Client, service: &Service) -> Result<Opt
 }
 
 /// Returns the service's spec with names in place of ids, which may have changed since the backup.
-fn replace_ids_with_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
+fn replace_ids_with_names(service: &Service, selected: &SelectedObjects) -> ServiceSpec {
     let mut spec = service.spec.clone().unwrap_or_default();
     let Some(task) = &mut spec.task else {
         return spec;
     };
     for attachment in &mut task.networks {
-        if let Some(name) = taken.networks.get(&attachment.network) {
+        if let Some(name) = selected.networks.get(&attachment.network) {
             attachment.network.clone_from(name);
         }
     }
     for container in task.containers_mut() {
         let files = container.secrets.iter_mut().chain(&mut container.configs);
         files.for_each(|file| file.id.clear());
-    }
-    spec
-}
-
-/// Returns the spec without references to the objects in `new`, which do not exist yet.
-fn remove_object_references(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
-    let mut spec = spec.clone();
-    let exists = |kind, name: &String| !new.contains(&(kind, name.clone()));
-    if let Some(task) = &mut spec.task {
-        task.networks.retain(|n| exists(Kind::Network, &n.network));
-        for container in task.containers_mut() {
-            container.secrets.retain(|f| exists(Kind::Secret, &f.name));
-            container.configs.retain(|f| exists(Kind::Config, &f.name));
-        }
     }
     spec
 }

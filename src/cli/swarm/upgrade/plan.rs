@@ -149,20 +149,11 @@ impl UpgradePlan {
         }
     }
 
-    /// Returns the newest version that a host runs, and the newest level that a manager knows.
-    fn newest_version_and_level(&self) -> (Vec<u64>, u32) {
-        let versions = self
-            .hosts
-            .iter()
-            .map(|host| parse_version(&host.version))
-            .max();
-        let levels = self.hosts.iter().map(|host| host.level).max();
-        (versions.unwrap_or_default(), levels.unwrap_or_default())
-    }
-
     /// Returns the first host with an older version than another; `None` if all have the same.
     fn next_host(&self) -> Option<&UpgradeHost> {
-        let (version, level) = self.newest_version_and_level();
+        let versions = self.hosts.iter().map(|host| parse_version(&host.version));
+        let version = versions.max()?;
+        let level = self.hosts.iter().map(|host| host.level).max()?;
         self.hosts.iter().find(|host| {
             parse_version(&host.version) < version || (host.role != "worker" && host.level < level)
         })

@@ -11,9 +11,9 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinHandle;
 
 /// Maximum chunks queued for the disk or the network.
-const PIECES_MAX: usize = 8;
+const CHUNKS_MAX: usize = 8;
 /// Size of the archive's write buffer, in bytes.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of folders within each other. The time to make them safely grows with its cube.
 const DEPTH_MAX: usize = 256;
 
@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 256;
 /// copy goes into it under its own name, else it gets the name `to`.
 pub fn unpack_archive(to: &Path) -> Result<(Sender<Bytes>, JoinHandle<Result<()>>)> {
     let target = UnpackTarget::from_path(to)?;
-    let (pieces, received) = channel(PIECES_MAX);
+    let (pieces, received) = channel(CHUNKS_MAX);
     let place = to.display().to_string();
     let unpacked = tokio::task::spawn_blocking(move || {
         let reader = ChunkReader {
@@ -110,11 +110,11 @@ fn unpack_into(folder: &Path, mut archive: tar::Archive<impl Read>) -> io::Resul
 
 /// Packs `from` into an archive, in which it is called `name`.
 pub fn pack_archive(from: &Path, name: OsString) -> (Receiver<Bytes>, JoinHandle<Result<()>>) {
-    let (out, pieces) = channel(PIECES_MAX);
+    let (out, pieces) = channel(CHUNKS_MAX);
     let from = from.to_owned();
     let packed = tokio::task::spawn_blocking(move || {
         let failed = |e: io::Error| Error::invalid("SRC", format!("{}: {e}", from.display()));
-        let gathered = io::BufWriter::with_capacity(PIECE_BYTES, ChunkWriter(out));
+        let gathered = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(out));
         let mut archive = tar::Builder::new(gathered);
         archive.follow_symlinks(false);
         let add = if from.is_dir() && !from.is_symlink() {
@@ -184,7 +184,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let from = dir.path().join("from");
         std::fs::create_dir_all(from.join("deep")).unwrap();
-        let big = vec![7; 3 * PIECE_BYTES + 1];
+        let big = vec![7; 3 * CHUNK_BYTES + 1];
         std::fs::write(from.join("deep/big"), &big).unwrap();
         let there = dir.path().join("there");
         std::fs::create_dir(&there).unwrap();

@@ -16,7 +16,7 @@ use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 /// Directory bit in the mode that Docker Engine returns for a path.
-const FOLDER: u32 = 1 << 31;
+const DIRECTORY_BIT: u32 = 1 << 31;
 
 /// Copy files between a container of a service and the local filesystem
 ///
@@ -41,19 +41,6 @@ enum CopyPath {
     Stdio,
     Local(PathBuf),
     Container { reference: String, path: String },
-}
-
-impl CopyPath {
-    /// Chooses the container of a task with several.
-    fn with_container(self, container: Option<&str>) -> Self {
-        match self {
-            Self::Container { reference, path } => Self::Container {
-                reference: super::container_reference(&reference, container),
-                path,
-            },
-            other => other,
-        }
-    }
 }
 
 fn parse_copy_path(text: &str) -> Result<CopyPath, String> {
@@ -83,35 +70,26 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let hint = "exactly one path must be in a container: skep service cp web:/etc/hosts .";
         CommandError::usage(Error::new(Code::Invalid, message).hint(hint))
     };
-    let container = args.container.as_deref();
-    match (
-        args.from.with_container(container),
-        args.to.with_container(container),
-    ) {
-        (CopyPath::Container { reference, path }, to) => {
-            let client = session.client().await?;
-            match to {
-                CopyPath::Stdio => copy_to_stdout(&client, ui, &reference, &path).await,
-                CopyPath::Local(to) => {
-                    Ok(copy_from_container(&client, &reference, &path, &to).await?)
-                }
-                CopyPath::Container { .. } => {
-                    Err(usage("copying between containers is not supported"))
-                }
-            }
+    let in_container = |path: &CopyPath| matches!(path, CopyPath::Container { .. });
+    if !in_container(&args.from) && !in_container(&args.to) {
+        return Err(usage("neither path is in a container"));
+    }
+    let client = &session.client().await?;
+    let container = |task: &str| super::container_reference(task, args.container.as_deref());
+    match (&args.from, &args.to) {
+        (CopyPath::Container { reference, path }, CopyPath::Stdio) => {
+            copy_to_stdout(client, ui, &container(reference), path).await
         }
-        (from, CopyPath::Container { reference, path }) => {
-            let client = session.client().await?;
-            match from {
-                CopyPath::Local(from) => {
-                    Ok(copy_to_container(&client, &from, &reference, &path).await?)
-                }
-                CopyPath::Stdio | CopyPath::Container { .. } => {
-                    Ok(copy_stdin_to_container(&client, &reference, &path).await?)
-                }
-            }
+        (CopyPath::Container { reference, path }, CopyPath::Local(to)) => {
+            Ok(copy_from_container(client, &container(reference), path, to).await?)
         }
-        _ => Err(usage("neither path is in a container")),
+        (CopyPath::Local(from), CopyPath::Container { reference, path }) => {
+            Ok(copy_to_container(client, from, &container(reference), path).await?)
+        }
+        (CopyPath::Stdio, CopyPath::Container { reference, path }) => {
+            Ok(copy_stdin_to_container(client, &container(reference), path).await?)
+        }
+        _ => Err(usage("copying between containers is not supported")),
     }
 }
 
@@ -122,12 +100,6 @@ struct PathStat {
     mode: u32,
 }
 
-impl PathStat {
-    fn is_dir(&self) -> bool {
-        self.mode & FOLDER != 0
-    }
-}
-
 /// Returns the reference to the container that answered, and the path's information if the path
 /// exists.
 async fn stat_container_path(
@@ -136,10 +108,10 @@ async fn stat_container_path(
     path: &str,
 ) -> Result<(String, Option<PathStat>)> {
     let line = open_read_stream(client, reference, path, true).await?;
-    let said = line.from.read_to_end().await?;
+    let body = line.from.read_to_end().await?;
     let (_, container) = companions::split_reference(reference);
     let answered = companions::format_reference(&line.names.task_id, container);
-    Ok((answered, serde_json::from_slice(&said).ok()))
+    Ok((answered, serde_json::from_slice(&body).ok()))
 }
 
 /// Opens a stream with the archive of `path`, or with its information if `stat` is set.
@@ -179,7 +151,7 @@ async fn copy_from_container(
 ) -> Result<()> {
     let mut line = open_read_stream(client, reference, path, false).await?;
     let (pieces, unpacked) = archive::unpack_archive(to)?;
-    let carried = async {
+    let received = async {
         while let ContainerMessage::Data(data) = line.from.next().await? {
             // The receiver has failed; its error is returned below.
             if pieces.send(data.data).await.is_err() {
@@ -189,8 +161,8 @@ async fn copy_from_container(
         drop(pieces);
         Ok::<_, Error>(())
     };
-    let (carried, unpacked) = tokio::join!(carried, unpacked);
-    carried?;
+    let (received, unpacked) = tokio::join!(received, unpacked);
+    received?;
     unpacked.map_err(|e| Error::internal(format!("the copy did not complete: {e}")))?
 }
 
@@ -209,7 +181,7 @@ async fn copy_to_container(
     let own = own.file_name().map(OsString::from).unwrap_or_default();
     let (task, there) = stat_container_path(client, reference, path).await?;
     let (folder, name) = match there {
-        Some(stat) if stat.is_dir() => (path.to_owned(), own),
+        Some(stat) if stat.mode & DIRECTORY_BIT != 0 => (path.to_owned(), own),
         Some(_) if found.is_dir() => {
             return Err(Error::precondition(format!(
                 "cannot overwrite file {path} with a directory"
@@ -228,7 +200,7 @@ async fn copy_to_container(
         .await?;
     let (mut pieces, packed) = archive::pack_archive(from, name);
     let to = line.to.clone();
-    let carry = async move {
+    let transfer = async move {
         while let Some(piece) = pieces.recv().await {
             if to.send_data(piece).await.is_err() {
                 return Ok(());
@@ -240,7 +212,7 @@ async fn copy_to_container(
         let _ = to.close_input().await;
         Ok(())
     };
-    run_transfer(line, carry).await
+    run_transfer(line, transfer).await
 }
 
 async fn copy_stdin_to_container(client: &Client, reference: &str, path: &str) -> Result<()> {
@@ -251,35 +223,26 @@ async fn copy_stdin_to_container(client: &Client, reference: &str, path: &str) -
         .open_container_stream(reference, What::WriteFiles(files))
         .await?;
     let to = line.to.clone();
-    let carry = async move {
+    let transfer = async move {
         to.forward_input(tokio::io::stdin()).await;
         Ok(())
     };
-    run_transfer(line, carry).await
+    run_transfer(line, transfer).await
 }
 
-/// Runs the transfer `carry` until the container's stream ends, or `carry` fails.
+/// Runs `transfer` until it fails, or the container's stream ends.
 async fn run_transfer(
     line: ContainerStream,
-    carry: impl Future<Output = Result<()>>,
+    transfer: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     let ContainerStream { mut from, to, .. } = line;
-    let said = async {
-        loop {
-            if let ContainerMessage::End(_) = from.next().await? {
-                return Ok(());
-            }
-        }
-    };
-    let carry = async {
-        match carry.await {
-            Ok(()) => std::future::pending().await,
-            Err(error) => error,
-        }
+    let ended = async {
+        while let ContainerMessage::Data(_) = from.next().await? {}
+        Ok::<_, Error>(())
     };
     let done = tokio::select! {
-        said = said => said,
-        error = carry => Err(error),
+        ended = ended => ended,
+        Err(error) = transfer => Err(error),
     };
     drop(to);
     done
