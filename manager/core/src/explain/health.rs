@@ -12,7 +12,7 @@ use super::service::{
 };
 use super::task::{consecutive_failure_count, crash_loop_note, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
-use crate::planner::backoff::PATIENT;
+use crate::planner::backoff::FAILURES_BEFORE_BACKOFF;
 use crate::state::{Nanos, World};
 use crate::text::{count_u64, pluralise};
 
@@ -106,7 +106,8 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         let last = runs.rfind(|run| run.ended_at_ns != 0);
         let failed = last.filter(|run| !run.succeeded && run.failed > 0);
         let keeps_failing = |task: &Task| {
-            consecutive_failure_count(task) >= PATIENT && task.state() != TaskState::Running
+            consecutive_failure_count(task) >= FAILURES_BEFORE_BACKOFF
+                && task.state() != TaskState::Running
         };
         let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {

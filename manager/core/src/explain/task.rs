@@ -12,7 +12,9 @@ use super::moves::task_move_note;
 use super::node::{is_task_status_stale, node_notes, nodes_of_tasks};
 use super::note::{Note, plain_note, task_note};
 use super::volume;
-use crate::planner::backoff::{PATIENT, is_recovering_from_failure, must_wait_before_scheduling};
+use crate::planner::backoff::{
+    FAILURES_BEFORE_BACKOFF, is_recovering_from_failure, must_wait_before_scheduling,
+};
 use crate::planner::fit::probe::SchedulabilityChecker;
 use crate::planner::lookup::node_name_or;
 use crate::planner::restart_policy::current_restart_policy;
@@ -199,7 +201,7 @@ pub(super) fn crash_loop_note(
 ) -> Option<Note> {
     let times = task.restarts.as_ref()?.in_a_row;
     let is_in_loop = task.state() == TaskState::Running
-        && times >= PATIENT
+        && times >= FAILURES_BEFORE_BACKOFF
         && !service.is_job()
         && is_recovering_from_failure(&current_restart_policy(service), task, now);
     if !is_in_loop {

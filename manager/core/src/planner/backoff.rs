@@ -13,7 +13,7 @@ use crate::state::service::{RESTART_DELAY_NS_DEFAULT, RESTART_MAX_DELAY_NS_DEFAU
 use crate::state::{Nanos, SECOND_NS};
 
 /// Consecutive failures before the delay grows.
-pub(crate) const PATIENT: u64 = 3;
+pub(crate) const FAILURES_BEFORE_BACKOFF: u64 = 3;
 /// First backoff step where the configured delay is 0.
 const GROWS_FROM_NS: Nanos = SECOND_NS;
 /// Minimum run time that resets the failure count, or `RAN_WELL_DELAYS` restart delays if longer.
@@ -50,7 +50,11 @@ pub(super) fn next_start_delay_ns(policy: &RestartPolicy, history: &RestartHisto
         0 => backoff_delay_ns(policy, history.in_a_row),
         tries => {
             let longest = base_delay_ns(policy).max(TRY_NS_MAX);
-            let least = if tries > PATIENT { GROWS_FROM_NS } else { 0 };
+            let least = if tries > FAILURES_BEFORE_BACKOFF {
+                GROWS_FROM_NS
+            } else {
+                0
+            };
             backoff_delay_ns(policy, tries).min(longest).max(least)
         }
     }
@@ -65,7 +69,10 @@ pub(super) fn base_delay_ns(policy: &RestartPolicy) -> Nanos {
 fn backoff_delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
     let base = base_delay_ns(policy);
     let limit = policy.max_delay_ns.unwrap_or(RESTART_MAX_DELAY_NS_DEFAULT);
-    let Some(doublings) = in_a_row.checked_sub(PATIENT).filter(|n| *n > 0) else {
+    let Some(doublings) = in_a_row
+        .checked_sub(FAILURES_BEFORE_BACKOFF)
+        .filter(|n| *n > 0)
+    else {
         return base;
     };
     let (from, doublings) = match base {

@@ -156,15 +156,15 @@ impl SlotEviction {
 impl Planner {
     /// Creates successors for tasks that have to leave their nodes, as many as the budget allows.
     pub(super) fn start_graceful_evictions(&mut self, draft: &mut PlanDraft, service: &Service) {
-        let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
+        let Some(index) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
         let budget = max_unavailable_replicas(service);
         // A task that is about to stop counts as missing.
-        let missing = fleet.occupied.saturating_sub(fleet.up);
-        let missing = missing.saturating_add(fleet.stopping.len());
+        let missing = index.occupied.saturating_sub(index.up);
+        let missing = missing.saturating_add(index.stopping.len());
         let mut missing = u64::try_from(missing).unwrap_or(u64::MAX);
-        let waiting: Vec<SlotKey> = fleet.leaving.iter().cloned().collect();
+        let waiting: Vec<SlotKey> = index.leaving.iter().cloned().collect();
         for key in waiting {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().into());

@@ -78,16 +78,16 @@ impl Planner {
             return;
         }
         let mut homes: BTreeMap<u64, String> = BTreeMap::new();
-        if keeps && let Some(fleet) = self.slot_indexes.get(&service.id().into()) {
+        if keeps && let Some(index) = self.slot_indexes.get(&service.id().into()) {
             let stopped = service.spec.as_ref().is_some_and(|s| s.stopped);
-            let taken: std::collections::BTreeSet<u64> = fleet.occupied_slot_numbers().collect();
+            let taken: std::collections::BTreeSet<u64> = index.occupied_slot_numbers().collect();
             for home in &service.homes {
                 let exists = draft.world.node(&home.node_id).is_some();
                 if exists && (stopped || taken.contains(&home.slot)) {
                     homes.insert(home.slot, home.node_id.clone());
                 }
             }
-            for (slot, node) in &fleet.settled {
+            for (slot, node) in &index.settled {
                 if node.is_empty() {
                     homes.remove(slot);
                 } else if draft.world.supports_volumes() || !homes.contains_key(slot) {

@@ -19,15 +19,15 @@ use crate::state::service::pins_slots_to_nodes;
 impl Planner {
     /// Creates or removes slots until the service has one per replica.
     pub(super) fn scale_service(&mut self, draft: &mut PlanDraft, service: &Arc<Service>) {
-        let fleet = self.slot_indexes.get_or_default(&service.id().into());
-        let occupied = u64::try_from(fleet.occupied).unwrap_or(u64::MAX);
+        let index = self.slot_indexes.get_or_default(&service.id().into());
+        let occupied = u64::try_from(index.occupied).unwrap_or(u64::MAX);
         let replicas = if service.is_stopped() {
             0
         } else {
             service.replicas()
         };
         if occupied < replicas && service.current_template().is_some() {
-            let taken: Vec<u64> = fleet.occupied_slot_numbers().collect();
+            let taken: Vec<u64> = index.occupied_slot_numbers().collect();
             let wanted = usize::try_from(replicas - occupied).unwrap_or(usize::MAX);
             let free = (1..).filter(|slot| taken.binary_search(slot).is_err());
             for slot in free.take(wanted) {
@@ -44,7 +44,7 @@ impl Planner {
         } else if occupied > replicas {
             let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
             let key = |slot| slot_key(service.id(), slot);
-            let keys: Vec<SlotKey> = fleet.occupied_slot_numbers().map(key).collect();
+            let keys: Vec<SlotKey> = index.occupied_slot_numbers().map(key).collect();
             let are_chosen = service.spec.as_ref().is_some_and(has_static_addrs);
             let has_own_data = pins_slots_to_nodes(service) && draft.world.supports_volumes();
             let victims = if are_chosen || has_own_data {

@@ -89,21 +89,21 @@ impl SlotIndex {
     /// Iterates over these slots, with their node for a global service.
     pub fn occupied_slots(&self) -> impl Iterator<Item = &SlotId> {
         let occupied = self.summaries.iter().filter(|(_, s)| s.occupied);
-        occupied.map(|(seat, _)| seat)
+        occupied.map(|(slot_id, _)| slot_id)
     }
 
     /// Replaces the summary of a slot. Returns whether it changed.
     fn set_summary(&mut self, key: &SlotKey, new: Option<SlotSummary>) -> bool {
-        let seat = (key.slot, key.node_id.clone());
-        if self.summaries.get(&seat) == new.as_ref() {
+        let slot_id = (key.slot, key.node_id.clone());
+        if self.summaries.get(&slot_id) == new.as_ref() {
             return false;
         }
-        if let Some(old) = self.summaries.remove(&seat) {
+        if let Some(old) = self.summaries.remove(&slot_id) {
             self.index_slot(key, &old, -1);
         }
         if let Some(new) = new {
             self.index_slot(key, &new, 1);
-            self.summaries.insert(seat, new);
+            self.summaries.insert(slot_id, new);
         }
         true
     }
@@ -168,15 +168,15 @@ impl Planner {
             }
             _ => None,
         };
-        let fleet = self.slot_indexes.get_or_default(&key.service_id);
-        if fleet.set_summary(key, summary) {
+        let index = self.slot_indexes.get_or_default(&key.service_id);
+        if index.set_summary(key, summary) {
             let id = ServiceId::from(&*key.service_id);
             if rebalance_settings(draft.world.cluster_spec()).is_some() {
                 self.uneven.insert(id.clone());
             }
             self.dirty.services.insert(id);
         }
-        if service.is_none() && fleet.summaries.is_empty() {
+        if service.is_none() && index.summaries.is_empty() {
             self.slot_indexes.remove(&key.service_id);
             self.jobs.remove(&*key.service_id);
             self.usage.forget_service(&key.service_id);

@@ -140,11 +140,11 @@ impl LookupSchedule {
         }
         due.sort_by_key(|(at, _)| *at);
         due.truncate(BEGUN_MAX);
-        for (_, inquiry) in &due {
-            if let Some(turn) = self.turns.get_mut(&inquiry.tag) {
+        for (_, lookup) in &due {
+            if let Some(turn) = self.turns.get_mut(&lookup.tag) {
                 // Half an interval at least, because the first look-up was at any time.
                 let after = now.saturating_add(turn.interval_ns / 2);
-                turn.at = next_lookup_at(&inquiry.tag, turn.interval_ns, after);
+                turn.at = next_lookup_at(&lookup.tag, turn.interval_ns, after);
             }
         }
         let turns = self.turns.iter().map(|(tag, turn)| {
@@ -152,7 +152,7 @@ impl LookupSchedule {
             limited.map_or(turn.at, |until| turn.at.max(*until))
         });
         self.next_at = turns.min().unwrap_or(Nanos::MAX);
-        due.into_iter().map(|(_, inquiry)| inquiry).collect()
+        due.into_iter().map(|(_, lookup)| lookup).collect()
     }
 
     /// Returns the writes that follow from an answer: updates of the services that have not tried the

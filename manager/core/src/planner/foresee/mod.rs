@@ -41,7 +41,7 @@ pub fn simulate_changes(
     now: Nanos,
     seed: Seed,
 ) -> SimulationResult {
-    let mut course = Simulation {
+    let mut simulation = Simulation {
         planner: Planner::new(world),
         world: world.clone(),
         now,
@@ -49,38 +49,38 @@ pub fn simulate_changes(
         steps: 0,
     };
     // Changes that are due anyway come first, so that they are not taken for effects of `changes`.
-    course.run_planner();
-    course.commit(changes.to_vec());
-    course.run_planner();
-    let first = course.world.clone();
+    simulation.run_planner();
+    simulation.commit(changes.to_vec());
+    simulation.run_planner();
+    let first = simulation.world.clone();
     let mut before: Option<World> = None;
     let cut_short = loop {
-        let wake_at = course.run_planner();
+        let wake_at = simulation.run_planner();
         if let Some(before) = before.take()
-            && has_update_failed(&before, &course.world, service_id)
+            && has_update_failed(&before, &simulation.world, service_id)
         {
             // In a simulation an update fails only because a task fits on no node.
             // The forecast is to show that state, and not the rollback that follows.
-            course.world = before;
+            simulation.world = before;
             break false;
         }
-        let reports = course.next_status_reports(service_id);
-        if course.steps >= STEPS_MAX {
+        let reports = simulation.next_status_reports(service_id);
+        if simulation.steps >= STEPS_MAX {
             break true;
         }
         if !reports.is_empty() {
-            course.commit(reports);
-        } else if let (true, Some(at)) = (course.is_waiting_on_timer(service_id), wake_at) {
-            before = Some(course.world.clone());
-            course.now = course.now.max(at);
-            course.steps += 1;
+            simulation.commit(reports);
+        } else if let (true, Some(at)) = (simulation.is_waiting_on_timer(service_id), wake_at) {
+            before = Some(simulation.world.clone());
+            simulation.now = simulation.now.max(at);
+            simulation.steps += 1;
         } else {
             break false;
         }
     };
     SimulationResult {
         first,
-        last: course.world,
+        last: simulation.world,
         cut_short,
     }
 }

@@ -184,7 +184,7 @@ impl Planner {
         active: &BTreeSet<u64>,
         key: &SlotKey,
     ) {
-        let standing = |iteration: &u64, tasks: &[Arc<Task>]| {
+        let slot_state = |iteration: &u64, tasks: &[Arc<Task>]| {
             let last = tasks.last();
             if has_completed_task(tasks) {
                 SlotRunState::Completed
@@ -199,12 +199,12 @@ impl Planner {
                 SlotRunState::Gone
             }
         };
-        let standings = group_tasks_by_run(draft, key)
+        let states = group_tasks_by_run(draft, key)
             .iter()
-            .map(|(iteration, tasks)| (*iteration, standing(iteration, tasks)))
+            .map(|(iteration, tasks)| (*iteration, slot_state(iteration, tasks)))
             .collect();
         let runs = self.jobs.entry(service.id().into()).or_default();
-        if runs.set_slot_states(key, standings) {
+        if runs.set_slot_states(key, states) {
             self.dirty.services.insert(service.id().into());
         }
     }

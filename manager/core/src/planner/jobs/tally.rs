@@ -82,17 +82,17 @@ impl JobRuns {
         let old = self.slots.remove(key).unwrap_or_default();
         let same = old == new;
         if !same {
-            for (iteration, standing) in old {
+            for (iteration, slot_state) in old {
                 if let Some(tally) = self.runs.get_mut(&iteration) {
-                    tally.adjust(key, standing, -1);
+                    tally.adjust(key, slot_state, -1);
                     if tally.used.is_empty() {
                         self.runs.remove(&iteration);
                     }
                 }
             }
-            for (iteration, standing) in &new {
+            for (iteration, slot_state) in &new {
                 let tally = self.runs.entry(*iteration).or_default();
-                tally.adjust(key, *standing, 1);
+                tally.adjust(key, *slot_state, 1);
             }
         }
         if !new.is_empty() {
@@ -114,8 +114,8 @@ mod tests {
     #[test]
     fn free_slot_search_starts_after_used_slots() {
         let mut runs = JobRuns::default();
-        let mut first = |slot: u64, standing: Option<SlotRunState>| {
-            let new = standing.map(|standing| (1, standing));
+        let mut first = |slot: u64, slot_state: Option<SlotRunState>| {
+            let new = slot_state.map(|slot_state| (1, slot_state));
             runs.set_slot_states(&slot_key("mail", slot), new.into_iter().collect());
             runs.slots_for_run(1).map(JobRunSlots::first_free_slot)
         };

@@ -41,7 +41,7 @@ struct DependencyGate {
     /// Status message last set on the waiting tasks; empty if none.
     message: String,
     /// Tasks that may not have the current status message yet.
-    unheard: BTreeSet<TaskId>,
+    unnotified: BTreeSet<TaskId>,
 }
 
 /// Dependencies between services, and the gates that enforce them.
@@ -161,9 +161,9 @@ impl DependencyTracker {
             return false;
         };
         if waits {
-            gate.unheard.insert(task_id.into())
+            gate.unnotified.insert(task_id.into())
         } else {
-            gate.unheard.remove(task_id)
+            gate.unnotified.remove(task_id)
         };
         waits && !gate.open
     }
@@ -181,21 +181,21 @@ impl DependencyTracker {
         else {
             return (Vec::new(), false);
         };
-        let news = gate.message != message || gate.open != open;
+        let is_new = gate.message != message || gate.open != open;
         message.clone_into(&mut gate.message);
         gate.open = open;
-        let unheard = std::mem::take(&mut gate.unheard);
-        let listeners: Vec<TaskId> = if news {
+        let unnotified = std::mem::take(&mut gate.unnotified);
+        let recipients: Vec<TaskId> = if is_new {
             census.waiting_tasks().cloned().collect()
         } else {
-            let ids = unheard.into_iter();
+            let ids = unnotified.into_iter();
             ids.filter(|id| census.is_waiting(id)).collect()
         };
         #[cfg(test)]
         {
-            self.looks += listeners.len();
+            self.looks += recipients.len();
         }
-        (listeners, news)
+        (recipients, is_new)
     }
 
     /// Updates the counts for a task, and marks the services that may wait for it.
@@ -306,19 +306,19 @@ impl Planner {
             format_waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
-        let (listeners, news) = self.order.tasks_needing_message(&id, open, &message);
+        let (recipients, is_new) = self.order.tasks_needing_message(&id, open, &message);
         if was_open != open {
-            let woken = listeners.iter().map(|id| id.as_str().into());
+            let woken = recipients.iter().map(|id| id.as_str().into());
             self.dirty.tasks.extend(woken);
         }
-        let mut heard = 0;
-        for task_id in listeners {
+        let mut notified = 0;
+        for task_id in recipients {
             let Some(task) = draft.world.task(&task_id).cloned() else {
                 continue;
             };
             let said = task.status.as_ref().map_or("", |s| s.message.as_str());
             if said != message && (!open || said.starts_with(WAITING)) {
-                heard += 1;
+                notified += 1;
                 self.set_waiting_message(draft, &task, &message);
                 self.order.recount_task(&draft.world, &id, &task_id);
             }
@@ -331,10 +331,10 @@ impl Planner {
                 }
             }
         }
-        if heard > 0 && news && !open {
+        if notified > 0 && is_new && !open {
             draft.reasons.push(DecisionReason::Held {
                 service: service.name().to_owned(),
-                tasks: heard,
+                tasks: notified,
                 message,
             });
         }

@@ -62,9 +62,9 @@ impl Planner {
             return;
         };
         // While tasks still start or move, each of their changes triggers another evaluation.
-        let fleet = self.slot_indexes.get(&service.id().into());
-        let settled = fleet.is_some_and(|fleet| {
-            fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
+        let index = self.slot_indexes.get(&service.id().into());
+        let settled = index.is_some_and(|index| {
+            index.up == index.occupied && index.leaving.is_empty() && index.moving.is_empty()
         });
         if !settled || update_phase::is_updating(service) {
             return;

@@ -18,9 +18,9 @@ pub(super) struct NodeLoad {
 
 /// Returns the nodes to move a task from and to, so that
 /// their counts become more equal; `None` when all are even.
-pub(super) fn most_uneven_pair(seats: &[NodeLoad]) -> Option<(usize, usize)> {
-    let all: Vec<usize> = (0..seats.len()).collect();
-    find_imbalanced_pair(seats, &all, 0)
+pub(super) fn most_uneven_pair(loads: &[NodeLoad]) -> Option<(usize, usize)> {
+    let all: Vec<usize> = (0..loads.len()).collect();
+    find_imbalanced_pair(loads, &all, 0)
 }
 
 /// Group of nodes with the same label value, or a single node on the last level.
@@ -32,40 +32,40 @@ struct LabelGroup {
     takes: bool,
 }
 
-fn group_by_label(seats: &[NodeLoad], members: &[usize], level: usize) -> Vec<LabelGroup> {
+fn group_by_label(loads: &[NodeLoad], members: &[usize], level: usize) -> Vec<LabelGroup> {
     let mut groups: BTreeMap<(&str, usize), LabelGroup> = BTreeMap::new();
     for i in members {
-        let Some(seat) = seats.get(*i) else { continue };
+        let Some(load) = loads.get(*i) else { continue };
         // Below the last label every node is its own group.
-        let key = match seat.groups.get(level) {
+        let key = match load.groups.get(level) {
             Some(value) => (value.as_str(), 0),
             None => ("", *i),
         };
         let group = groups.entry(key).or_default();
         group.members.push(*i);
-        group.count = group.count.saturating_add(seat.count);
-        group.gives |= seat.movable > 0;
-        group.takes |= seat.open;
+        group.count = group.count.saturating_add(load.count);
+        group.gives |= load.movable > 0;
+        group.takes |= load.open;
     }
     groups.into_values().collect()
 }
 
 fn find_imbalanced_pair(
-    seats: &[NodeLoad],
+    loads: &[NodeLoad],
     members: &[usize],
     level: usize,
 ) -> Option<(usize, usize)> {
-    let groups = group_by_label(seats, members, level);
+    let groups = group_by_label(loads, members, level);
     if let (Some(most), Some(least)) = (fullest_group(&groups), emptiest_group(&groups))
         && most.count >= least.count.saturating_add(2)
     {
-        let from = pick_node(seats, most, level, fullest_group)?;
-        return Some((from, pick_node(seats, least, level, emptiest_group)?));
+        let from = pick_node(loads, most, level, fullest_group)?;
+        return Some((from, pick_node(loads, least, level, emptiest_group)?));
     }
     groups
         .iter()
         .filter(|g| g.members.len() > 1)
-        .find_map(|g| find_imbalanced_pair(seats, &g.members, level + 1))
+        .find_map(|g| find_imbalanced_pair(loads, &g.members, level + 1))
 }
 
 /// Returns the group with the most tasks that can give one up;
@@ -81,7 +81,7 @@ fn emptiest_group(groups: &[LabelGroup]) -> Option<&LabelGroup> {
 
 /// Returns the node of a group that `pick` leads to, level by level.
 fn pick_node(
-    seats: &[NodeLoad],
+    loads: &[NodeLoad],
     group: &LabelGroup,
     level: usize,
     pick: fn(&[LabelGroup]) -> Option<&LabelGroup>,
@@ -89,15 +89,15 @@ fn pick_node(
     if let [one] = group.members.as_slice() {
         return Some(*one);
     }
-    let inner = group_by_label(seats, &group.members, level + 1);
-    pick_node(seats, pick(&inner)?, level + 1, pick)
+    let inner = group_by_label(loads, &group.members, level + 1);
+    pick_node(loads, pick(&inner)?, level + 1, pick)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn seat(zone: &str, count: u32) -> NodeLoad {
+    fn load(zone: &str, count: u32) -> NodeLoad {
         NodeLoad {
             groups: if zone.is_empty() {
                 Vec::new()
@@ -110,21 +110,21 @@ mod tests {
         }
     }
 
-    fn settle(mut seats: Vec<NodeLoad>) -> (usize, Vec<u32>) {
+    fn settle(mut loads: Vec<NodeLoad>) -> (usize, Vec<u32>) {
         for moves in 0.. {
-            let Some((from, to)) = most_uneven_pair(&seats) else {
-                return (moves, seats.iter().map(|s| s.count).collect());
+            let Some((from, to)) = most_uneven_pair(&loads) else {
+                return (moves, loads.iter().map(|s| s.count).collect());
             };
-            seats[from].count -= 1;
-            seats[from].movable -= 1;
-            seats[to].count += 1;
+            loads[from].count -= 1;
+            loads[from].movable -= 1;
+            loads[to].count += 1;
         }
         unreachable!("it ends");
     }
 
     #[test]
     fn rebalance_uses_the_fewest_moves() {
-        let even = |counts: &[u32]| settle(counts.iter().map(|c| seat("", *c)).collect());
+        let even = |counts: &[u32]| settle(counts.iter().map(|c| load("", *c)).collect());
         assert_eq!(even(&[3, 3, 0]), (2, vec![2, 2, 2]));
         assert_eq!(even(&[2, 1, 1]), (0, vec![2, 1, 1]), "one more is even");
         assert_eq!(even(&[5]), (0, vec![5]));
@@ -133,17 +133,17 @@ mod tests {
 
     #[test]
     fn zones_are_balanced_before_nodes() {
-        let seats = vec![seat("eu", 3), seat("eu", 0), seat("us", 1)];
+        let loads = vec![load("eu", 3), load("eu", 0), load("us", 1)];
         // Two tasks per zone, and in eu one on each node.
-        assert_eq!(settle(seats), (2, vec![1, 1, 2]));
+        assert_eq!(settle(loads), (2, vec![1, 1, 2]));
     }
 
     #[test]
     fn pinned_tasks_stay_and_full_nodes_are_skipped() {
-        let mut fixed = vec![seat("", 4), seat("", 0)];
+        let mut fixed = vec![load("", 4), load("", 0)];
         fixed[0].movable = 1;
         assert_eq!(settle(fixed), (1, vec![3, 1]));
-        let mut full = vec![seat("", 4), seat("", 0)];
+        let mut full = vec![load("", 4), load("", 0)];
         full[1].open = false;
         assert_eq!(most_uneven_pair(&full), None);
     }

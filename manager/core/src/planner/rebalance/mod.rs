@@ -78,15 +78,15 @@ pub fn plan_moves(world: &World, service: &Service, most: u64, _now: Nanos) -> V
         most => most.min(MOVES_MAX),
     };
     let wants = requirements_with_encryption(world, service, service.template_version);
-    let mut floor = TaskDistribution::new(world, service, &wants);
+    let mut spread = TaskDistribution::new(world, service, &wants);
     // Planned moves take resources, too.
     let mut usage: BTreeMap<usize, NodeUsage> = BTreeMap::new();
     let mut found = Vec::new();
     while u64::try_from(found.len()).unwrap_or(u64::MAX) < most {
-        let Some((from, to)) = most_uneven_pair(&floor.seats) else {
+        let Some((from, to)) = most_uneven_pair(&spread.loads) else {
             break;
         };
-        let node = |i: usize| floor.nodes.get(i).cloned();
+        let node = |i: usize| spread.nodes.get(i).cloned();
         let (Some(source), Some(target)) = (node(from), node(to)) else {
             break;
         };
@@ -95,14 +95,14 @@ pub fn plan_moves(world: &World, service: &Service, most: u64, _now: Nanos) -> V
             .entry(to)
             .or_insert_with(|| NodeUsage::from_tasks(tasks));
         if wants.check_fit(&target, used).is_err() {
-            if let Some(seat) = floor.seats.get_mut(to) {
-                seat.open = false;
+            if let Some(load) = spread.loads.get_mut(to) {
+                load.open = false;
             }
             continue;
         }
-        let count = |i: usize| floor.seats.get(i).map_or(0, |s| s.count);
+        let count = |i: usize| spread.loads.get(i).map_or(0, |s| s.count);
         let counts = (count(from), count(to));
-        let Some(task) = floor.move_newest_task(from, to) else {
+        let Some(task) = spread.move_newest_task(from, to) else {
             break;
         };
         found.push(TaskMove {
@@ -144,13 +144,13 @@ pub fn mark_task_for_move(service: &Service, one: &TaskMove, now: Nanos) -> Task
 fn is_service_imbalanced(world: &World, service: &Service) -> bool {
     let wants = TaskRequirements::new(service, service.template_version);
     rebalance_blocker(world, service).is_none()
-        && most_uneven_pair(&TaskDistribution::new(world, service, &wants).seats).is_some()
+        && most_uneven_pair(&TaskDistribution::new(world, service, &wants).loads).is_some()
 }
 
 /// Nodes that a service may run on, and its tasks on each.
 struct TaskDistribution {
     nodes: Vec<Arc<Node>>,
-    seats: Vec<NodeLoad>,
+    loads: Vec<NodeLoad>,
     /// Movable tasks on each node, the newest last.
     movable: Vec<Vec<Arc<Task>>>,
 }
@@ -164,12 +164,12 @@ impl TaskDistribution {
         };
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();
         let labels = Vec::from_iter(wants.spread_over.iter().map(|l| TopologyLabel::parse(l)));
-        let seats = nodes.iter().map(|node| NodeLoad {
+        let loads = nodes.iter().map(|node| NodeLoad {
             groups: Vec::from_iter(labels.iter().map(|l| l.value_for_node(node).to_owned())),
             open: true,
             ..NodeLoad::default()
         });
-        let mut seats: Vec<NodeLoad> = seats.collect();
+        let mut loads: Vec<NodeLoad> = loads.collect();
         let places: BTreeMap<&str, usize> =
             nodes.iter().enumerate().map(|(i, n)| (n.id(), i)).collect();
         let mut movable: Vec<Vec<Arc<Task>>> = vec![Vec::new(); nodes.len()];
@@ -180,15 +180,15 @@ impl TaskDistribution {
             let Some(&place) = places.get(task.node_id.as_str()) else {
                 continue;
             };
-            let (Some(seat), Some(tasks)) = (seats.get_mut(place), movable.get_mut(place)) else {
+            let (Some(load), Some(tasks)) = (loads.get_mut(place), movable.get_mut(place)) else {
                 continue;
             };
-            seat.count += 1;
+            load.count += 1;
             let mut others = world.tasks_in_slot(&SlotKey::for_task(task));
             let alone = !others.any(|t| t.id() != task.id() && t.is_live());
             let current = task.template_version == service.template_version;
             if alone && current && task.state() == TaskState::Running {
-                seat.movable += 1;
+                load.movable += 1;
                 tasks.push(task.clone());
             }
         }
@@ -197,7 +197,7 @@ impl TaskDistribution {
         }
         Self {
             nodes,
-            seats,
+            loads,
             movable,
         }
     }
@@ -205,10 +205,10 @@ impl TaskDistribution {
     /// Moves the newest task of a node to another one.
     fn move_newest_task(&mut self, from: usize, to: usize) -> Option<Arc<Task>> {
         let task = self.movable.get_mut(from)?.pop()?;
-        let seat = self.seats.get_mut(from)?;
-        seat.count = seat.count.saturating_sub(1);
-        seat.movable = seat.movable.saturating_sub(1);
-        self.seats.get_mut(to)?.count += 1;
+        let load = self.loads.get_mut(from)?;
+        load.count = load.count.saturating_sub(1);
+        load.movable = load.movable.saturating_sub(1);
+        self.loads.get_mut(to)?.count += 1;
         Some(task)
     }
 }

@@ -57,16 +57,16 @@ impl IdleTracker {
     pub fn scale_to_zero_reason(
         &mut self,
         rule: &Scaling,
-        figures: &ServiceLoadMetrics,
+        metrics: &ServiceLoadMetrics,
         current: u64,
         at: Nanos,
     ) -> Option<String> {
         self.closed = None;
         // If the number of connections is unknown, clients may be connected.
         let is_in_use =
-            figures.connections.is_none_or(|open| open > 0.0) || figures.new_connections > 0.0;
+            metrics.connections.is_none_or(|open| open > 0.0) || metrics.new_connections > 0.0;
         // While the Prometheus query asks for tasks, the first one would be started again at once.
-        let is_asked_for = rule.prometheus.is_some() && figures.prometheus.is_none_or(|n| n > 0.0);
+        let is_asked_for = rule.prometheus.is_some() && metrics.prometheus.is_none_or(|n| n > 0.0);
         if current == 0 || is_in_use || is_asked_for {
             self.since = None;
             return None;
@@ -74,7 +74,7 @@ impl IdleTracker {
         let (used_at, counted_at) = self.evidence.map_or((0, at), |e| (e.used_at, e.counted_at));
         let since = *self.since.insert(self.since.unwrap_or(at).max(used_at));
         let mut limit_ns = rule.idle_ns.unwrap_or(SCALE_IDLE_NS_DEFAULT);
-        if !figures.tasks.iter().any(|task| task.is_ready) {
+        if !metrics.tasks.iter().any(|task| task.is_ready) {
             // Clients may still be waiting for the first task.
             let timeout_ns = rule.wake_timeout_ns;
             limit_ns = limit_ns.max(timeout_ns.unwrap_or(SCALE_WAKE_TIMEOUT_NS_DEFAULT));

@@ -50,24 +50,24 @@ pub struct ReplicaProposal {
 pub fn highest_proposal(
     rule: &Scaling,
     spec: &ServiceSpec,
-    figures: &ServiceLoadMetrics,
+    metrics: &ServiceLoadMetrics,
     current: u64,
 ) -> Option<ReplicaProposal> {
     let spec = spec.task.as_ref();
-    let cpu = propose_from_utilization("CPU", rule.cpu_percent, figures, current, |task| {
+    let cpu = propose_from_utilization("CPU", rule.cpu_percent, metrics, current, |task| {
         usage_ratio(task.nano_cpus?, cpu_utilization_baseline(spec))
     });
     let memory =
-        propose_from_utilization("memory", rule.memory_percent, figures, current, |task| {
+        propose_from_utilization("memory", rule.memory_percent, metrics, current, |task| {
             usage_ratio(task.memory_bytes?, memory_utilization_baseline(spec)?)
         });
-    let connections = figures.connections.filter(|_| rule.connections > 0);
+    let connections = metrics.connections.filter(|_| rule.connections > 0);
     let connections = connections.map(|open| {
         let target = rule.connections as f64;
         let what = format!("{open:.0} connections are open, target {target} per task");
         propose_from_total_metric(open, target, current, what)
     });
-    let prometheus = rule.prometheus.as_ref().zip(figures.prometheus);
+    let prometheus = rule.prometheus.as_ref().zip(metrics.prometheus);
     let prometheus = prometheus.map(|(measure, total)| {
         let target = measure.per_task;
         let what = format!("Prometheus reports {total}, target {target} per task");
@@ -101,7 +101,7 @@ pub fn highest_proposal(
 fn propose_from_utilization(
     name: &str,
     target_percent: u32,
-    figures: &ServiceLoadMetrics,
+    metrics: &ServiceLoadMetrics,
     current: u64,
     used: impl Fn(&TaskLoadMetrics) -> Option<f64>,
 ) -> Option<ReplicaProposal> {
@@ -109,10 +109,10 @@ fn propose_from_utilization(
         return None;
     }
     let target = f64::from(target_percent) / 100.0;
-    let ready = figures.tasks.iter().filter(|task| task.is_ready);
+    let ready = metrics.tasks.iter().filter(|task| task.is_ready);
     let known: Vec<f64> = ready.clone().filter_map(&used).collect();
     let missing = ready.count() - known.len();
-    let coming = figures.tasks.iter().filter(|task| !task.is_ready).count();
+    let coming = metrics.tasks.iter().filter(|task| !task.is_ready).count();
     if known.is_empty() {
         return None;
     }

@@ -76,7 +76,7 @@ impl Scaler {
     pub fn decide(
         &mut self,
         service: &Service,
-        figures: &ServiceLoadMetrics,
+        metrics: &ServiceLoadMetrics,
         at: Nanos,
         clock: Nanos,
     ) -> Option<ScalingDecision> {
@@ -85,7 +85,7 @@ impl Scaler {
         let current = spec.replicas();
         let peak = peaks::active_scheduled_minimum(rule, clock);
         let min = peak.map_or(rule.min, |peak| peak.min.max(rule.min));
-        let idle = self.idle.scale_to_zero_reason(rule, figures, current, at);
+        let idle = self.idle.scale_to_zero_reason(rule, metrics, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
             self.idle.begin_scale_to_zero(cause.clone(), at);
             return Some(ScalingDecision { replicas: 0, cause });
@@ -93,7 +93,7 @@ impl Scaler {
         // Only the idle rule above may remove the last task.
         let min = min.max(current.min(1));
         let max = rule.max.max(min);
-        let asked = measure::highest_proposal(rule, spec, figures, current);
+        let asked = measure::highest_proposal(rule, spec, metrics, current);
         let asked_for = asked.as_ref().map_or(current, |p| p.replicas);
         self.window.push(at, asked_for.clamp(min, max));
         if !(min..=max).contains(&current) {
@@ -119,7 +119,7 @@ impl Scaler {
         self.turns.record_load(at, replicas > current, is_full);
         if replicas > current {
             // Tasks already wait for a node, so further ones would only wait, too.
-            let is_stuck = figures.tasks.iter().any(|task| task.waits_for_node);
+            let is_stuck = metrics.tasks.iter().any(|task| task.waits_for_node);
             if is_stuck || !self.turns.may_scale_up(at, window_ns) {
                 return None;
             }

@@ -66,63 +66,66 @@ impl Planner {
     pub(super) fn schedule(&mut self, draft: &mut PlanDraft) -> bool {
         self.prune_reservations(draft);
         let changed = std::mem::take(&mut self.dirty.placing);
-        let mut hopeful = std::mem::take(&mut self.usage.freed);
-        let awaited = !hopeful.is_empty() && self.retry_blocked_rebalances();
+        let mut candidates = std::mem::take(&mut self.usage.freed);
+        let awaited = !candidates.is_empty() && self.retry_blocked_rebalances();
         let mut pinned = std::mem::take(&mut self.queue.dirty_pinned);
         let mut was: BTreeMap<usize, Option<Arc<Node>>> = BTreeMap::new();
         for id in &changed {
             let number = self.usage.assign_node_index(id);
             was.insert(number, self.nodes.get(number).cloned());
             self.nodes.sync_node(&draft.world, &mut self.usage, id);
-            hopeful.insert(number);
+            candidates.insert(number);
         }
-        for number in &hopeful {
+        for number in &candidates {
             let node = self.usage.node_id(*number);
             pinned.extend(self.queue.pinned.get(node).into_iter().flatten().cloned());
         }
-        if !hopeful.is_empty() {
+        if !candidates.is_empty() {
             pinned.extend(self.queue.pinned.get("").into_iter().flatten().cloned());
         }
         self.retry_affinity_dependents(draft);
         let mut dirty = std::mem::take(&mut self.queue.dirty_groups);
         // The task group that a node is reserved for is retried, because the resources may be free
         // by now, or taken by a task of the same priority.
-        let promised = hopeful.iter().filter_map(|n| self.reservations.get(n));
-        dirty.extend(promised.filter_map(|promise| match &promise.owner {
-            ReservationOwner::Group(group) => Some(group.clone()),
-            ReservationOwner::Task(_) => None,
-        }));
-        let mut helped: BTreeMap<TaskGroup, Vec<usize>> = BTreeMap::new();
-        if hopeful.len() > nodes::RANKED_MAX {
+        let withdrawn = candidates.iter().filter_map(|n| self.reservations.get(n));
+        dirty.extend(
+            withdrawn.filter_map(|reservation| match &reservation.owner {
+                ReservationOwner::Group(group) => Some(group.clone()),
+                ReservationOwner::Task(_) => None,
+            }),
+        );
+        let mut fitting_nodes: BTreeMap<TaskGroup, Vec<usize>> = BTreeMap::new();
+        if candidates.len() > nodes::RANKED_MAX {
             dirty.extend(self.queue.groups.keys().cloned());
-        } else if !hopeful.is_empty() {
+        } else if !candidates.is_empty() {
             let waiting: Vec<TaskGroup> = self.queue.groups.keys().cloned().collect();
             for group in waiting.into_iter().filter(|g| !dirty.contains(g)) {
                 // The tasks are known to fit on no other nodes than these.
-                let nodes = self.nodes_with_capacity(draft, &group, &hopeful, &was);
+                let nodes = self.nodes_with_capacity(draft, &group, &candidates, &was);
                 if !nodes.is_empty() {
-                    helped.insert(group, nodes);
+                    fitting_nodes.insert(group, nodes);
                 }
             }
         }
-        let looked = awaited || !dirty.is_empty() || !helped.is_empty() || !pinned.is_empty();
+        let looked =
+            awaited || !dirty.is_empty() || !fitting_nodes.is_empty() || !pinned.is_empty();
         for id in pinned {
             self.place_pinned_task(draft, &id);
         }
         // No task group is in both collections.
-        let mut order: Vec<TaskGroup> = dirty.iter().chain(helped.keys()).cloned().collect();
+        let mut order: Vec<TaskGroup> = dirty.iter().chain(fitting_nodes.keys()).cloned().collect();
         let queue = &self.queue;
         order.sort_by_cached_key(|group| (Reverse(queue.group_priority(group)), group.clone()));
         for group in order {
             if draft.is_full() {
                 // Task groups that are left over are placed in the next decision.
-                dirty.extend(helped.into_keys());
+                dirty.extend(fitting_nodes.into_keys());
                 dirty.extend(std::mem::take(&mut self.queue.dirty_groups));
                 self.queue.dirty_groups = dirty;
                 return true;
             }
             dirty.remove(&group);
-            self.place_group(draft, &group, helped.remove(&group));
+            self.place_group(draft, &group, fitting_nodes.remove(&group));
         }
         looked || self.handle_unplaced_tasks(draft)
     }
@@ -130,8 +133,8 @@ impl Planner {
     /// Handles the tasks that fit nowhere, once nothing else changes: preempts others for them if
     /// preemption is on, or records why they wait.
     fn handle_unplaced_tasks(&mut self, draft: &mut PlanDraft) -> bool {
-        let looked = !self.queue.pushing.is_empty() || !self.queue.unplaced.is_empty();
-        while let Some((_, group)) = self.queue.pushing.pop_first() {
+        let looked = !self.queue.preempting.is_empty() || !self.queue.unplaced.is_empty();
+        while let Some((_, group)) = self.queue.preempting.pop_first() {
             if self.preempt_for_group(draft, &group) {
                 return true;
             }
@@ -152,14 +155,14 @@ impl Planner {
         }
     }
 
-    /// Returns those of the nodes `hopeful` that have room for the task group. Marks the group for a new
+    /// Returns those of the nodes `candidates` that have room for the task group. Marks the group for a new
     /// explanation if one of the others refuses it for another reason than before, and for preemption if
     /// that could make room there. `was`: earlier versions of the updated nodes.
     fn nodes_with_capacity(
         &mut self,
         draft: &PlanDraft,
         group: &TaskGroup,
-        hopeful: &BTreeSet<usize>,
+        candidates: &BTreeSet<usize>,
         was: &BTreeMap<usize, Option<Arc<Node>>>,
     ) -> Vec<usize> {
         let Some(service) = draft.service(&group.0) else {
@@ -169,23 +172,23 @@ impl Planner {
         let recorded = self.queue.kept.get(group);
         let was_kept = |number: &usize| recorded.is_some_and(|kept| kept.contains(number));
         let mut nodes = Vec::new();
-        let (mut is_news, mut can_push) = (false, false);
-        for number in hopeful {
+        let (mut has_new_reason, mut can_preempt) = (false, false);
+        for number in candidates {
             let Err(refused) = self.check_fit(&wants, *number) else {
                 nodes.push(*number);
                 continue;
             };
-            is_news = is_news
+            has_new_reason = has_new_reason
                 || was_kept(number) != (refused == RefusalReason::Kept)
                 || was.get(number).is_some_and(|was| {
                     self.has_rejection_reason_changed(&wants, was.as_deref(), *number)
                 });
-            can_push = can_push || self.can_preempt_on(draft, &wants, *number);
+            can_preempt = can_preempt || self.can_preempt_on(draft, &wants, *number);
         }
-        if is_news {
+        if has_new_reason {
             self.queue.unplaced.insert(group.clone());
         }
-        if can_push {
+        if can_preempt {
             self.queue.mark_for_preemption(group);
         }
         nodes
@@ -234,9 +237,9 @@ impl Planner {
             Ok(Some(node)) => node,
             Ok(None) => return,
             Err(verdict) => {
-                let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
+                let withdrawn = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
                 self.record_scheduling_failure(draft, &[task], &verdict);
-                return self.release_reserved_nodes(promised);
+                return self.release_reserved_nodes(withdrawn);
             }
         };
         if may_stay_on_drained_node(&draft.world, &task) {
@@ -252,7 +255,7 @@ impl Planner {
             self.record_scheduling_failure(draft, &[task], &verdict);
             return;
         }
-        let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
+        let withdrawn = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
         let number = self.usage.assign_node_index(node.id());
         match self.check_fit(&wants, number) {
             Ok(()) => self.assign_task(draft, &task, &node, number, &wants),
@@ -263,7 +266,7 @@ impl Planner {
                 self.record_scheduling_failure(draft, &[task], &verdict);
             }
         }
-        self.release_reserved_nodes(promised);
+        self.release_reserved_nodes(withdrawn);
     }
 
     /// Records why the tasks of a group were not placed.

@@ -50,7 +50,7 @@ impl Planner {
             return;
         };
         let mut wants = self.current_requirements(draft, &service, group.1);
-        let promised = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
+        let withdrawn = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
         let tasks = self.waiting_tasks(draft, group, CHANGES_MAX);
         let looked_at = tasks.len();
         let mut tasks = self.tasks_with_free_addresses(draft, group, &wants, tasks);
@@ -74,7 +74,7 @@ impl Planner {
             }
             false
         });
-        let (look, mut tree, mut random) =
+        let (pass, mut tree, mut random) =
             self.begin_placement(draft, group, &wants, only, tasks.len());
         let mut waiting = tasks.as_slice();
         while let Some((task, rest)) = waiting.split_first() {
@@ -91,10 +91,10 @@ impl Planner {
                 NextCandidate::Full => break,
                 NextCandidate::Ask(leaf) => {
                     self.nodes.sort_by_task_count(&mut self.usage);
-                    let (heap, takes) = self.rank_candidates(&look, &wants, leaf, &mut random);
+                    let (heap, takes) = self.rank_candidates(&pass, &wants, leaf, &mut random);
                     tree.set_leaf_candidates(leaf, heap, takes);
                 }
-                NextCandidate::Take(way, score) => {
+                NextCandidate::Take(path, score) => {
                     let number = score.number;
                     let Some(node) = self.nodes.get(number).cloned() else {
                         continue;
@@ -104,9 +104,9 @@ impl Planner {
                         if self.check_fit(&wants, number).is_err() {
                             continue;
                         }
-                        let now = self.score_node(&look, &wants, number, score.tie);
+                        let now = self.score_node(&pass, &wants, number, score.tie);
                         if now > score {
-                            tree.reinsert_node(&way, now);
+                            tree.reinsert_node(&path, now);
                             continue;
                         }
                     }
@@ -116,8 +116,8 @@ impl Planner {
                     }
                     waiting = rest;
                     let has_room = self.check_capacity(&wants, number).is_ok();
-                    let again = has_room.then(|| self.score_node(&look, &wants, number, score.tie));
-                    tree.record_placement(&way, again);
+                    let again = has_room.then(|| self.score_node(&pass, &wants, number, score.tie));
+                    tree.record_placement(&path, again);
                 }
             }
         }
@@ -132,7 +132,7 @@ impl Planner {
         } else if self.queue.is_group_larger_than(group, looked_at) {
             self.queue.dirty_groups.insert(group.clone());
         }
-        self.release_reserved_nodes(promised);
+        self.release_reserved_nodes(withdrawn);
     }
 
     fn begin_placement(
@@ -170,7 +170,7 @@ impl Planner {
             }
             None => PreferenceTree::default(),
         };
-        let look = PlacementPass {
+        let pass = PlacementPass {
             key,
             only,
             binpack: is_binpack(&draft.world, wants.strategy),
@@ -178,25 +178,25 @@ impl Planner {
             tasks,
             ties,
         };
-        (look, tree, random)
+        (pass, tree, random)
     }
 
     /// Returns a label group's ranked nodes, and how many tasks to place before ranking again.
     fn rank_candidates(
         &self,
-        look: &PlacementPass,
+        pass: &PlacementPass,
         wants: &TaskRequirements,
         leaf: usize,
         random: &mut impl Rng,
     ) -> (CandidateHeap, usize) {
-        let (mut candidates, takes) = self.select_candidates(look, wants, leaf);
+        let (mut candidates, takes) = self.select_candidates(pass, wants, leaf);
         candidates.sort_unstable();
         let mut heap = CandidateHeap::with_capacity(candidates.len());
         for number in candidates {
-            let tie = look.ties.get(&number).copied();
+            let tie = pass.ties.get(&number).copied();
             let tie = tie.unwrap_or_else(|| random.next_u64());
             if self.check_capacity(wants, number).is_ok() {
-                heap.push(Reverse(self.score_node(look, wants, number, tie)));
+                heap.push(Reverse(self.score_node(pass, wants, number, tie)));
             }
         }
         (heap, takes)
@@ -206,32 +206,32 @@ impl Planner {
     /// may be better. That is one per returned node, or any number if these are all nodes.
     fn select_candidates(
         &self,
-        look: &PlacementPass,
+        pass: &PlacementPass,
         wants: &TaskRequirements,
         leaf: usize,
     ) -> (Vec<usize>, usize) {
-        let Some(class) = self.nodes.cached_eligible_nodes(&look.key) else {
+        let Some(class) = self.nodes.cached_eligible_nodes(&pass.key) else {
             return (Vec::new(), usize::MAX);
         };
-        if let Some(only) = &look.only {
+        if let Some(only) = &pass.only {
             let here = only.iter().filter(|n| class.is_in_spread_group(**n, leaf));
             return (here.copied().collect(), usize::MAX);
         }
         let Some(branch) = class.branches.get(leaf) else {
             return (Vec::new(), usize::MAX);
         };
-        let wishes = wants.rules.iter().any(|r| r.preferred);
-        if wishes || branch.nodes.len() <= 2 * RANKED_MAX {
+        let has_preferences = wants.rules.iter().any(|r| r.preferred);
+        if has_preferences || branch.nodes.len() <= 2 * RANKED_MAX {
             return (branch.nodes.iter().copied().collect(), usize::MAX);
         }
-        let need = if look.binpack {
+        let need = if pass.binpack {
             // The nodes with the fewest free resources are not always those with the most tasks.
-            look.tasks.max(RANKED_MAX)
+            pass.tasks.max(RANKED_MAX)
         } else {
             // Assumes that the tasks are spread evenly over the label groups.
-            (look.tasks / class.branches.len().max(1) + 1).max(CANDIDATES_MIN)
+            (pass.tasks / class.branches.len().max(1) + 1).max(CANDIDATES_MIN)
         };
-        let (found, all) = self.collect_fitting_nodes(look, class, wants, leaf, need);
+        let (found, all) = self.collect_fitting_nodes(pass, class, wants, leaf, need);
         let takes = if all { usize::MAX } else { found.len() };
         (found, takes)
     }
@@ -240,7 +240,7 @@ impl Planner {
     /// `need` if there are that many, and whether these are all.
     fn collect_fitting_nodes(
         &self,
-        look: &PlacementPass,
+        pass: &PlacementPass,
         class: &EligibleNodes,
         wants: &TaskRequirements,
         leaf: usize,
@@ -253,7 +253,7 @@ impl Planner {
         let mut take = |number: usize| {
             if class.is_in_spread_group(number, leaf) && self.check_capacity(wants, number).is_ok()
             {
-                if self.usage.recent_failure_count(failures, number, look.now) > 0 {
+                if self.usage.recent_failure_count(failures, number, pass.now) > 0 {
                     last.push(number);
                 } else {
                     found.push(number);
@@ -262,7 +262,7 @@ impl Planner {
             found.len() >= need
         };
         let order = &self.nodes.order;
-        if look.binpack {
+        if pass.binpack {
             let _ = order.iter().rev().any(|(_, n)| take(*n));
         } else if let Some(spread) = self.usage.service_spread(&wants.service_id) {
             let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
@@ -321,17 +321,17 @@ impl Planner {
 
     fn score_node(
         &self,
-        look: &PlacementPass,
+        pass: &PlacementPass,
         wants: &TaskRequirements,
         number: usize,
         tie: u64,
     ) -> NodeScore {
         let used = self.usage.for_node_index(number);
         let failures = self.usage.template_failures(wants);
-        let failures = self.usage.recent_failure_count(failures, number, look.now);
+        let failures = self.usage.recent_failure_count(failures, number, pass.now);
         let node = self.nodes.get(number);
         let unmet = node.map_or(0, |node| wants.count_unmet_preferences(node));
-        let (here, live) = if look.binpack {
+        let (here, live) = if pass.binpack {
             let capacity = node.map(|n| *n.capacity()).unwrap_or_default();
             let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
             (free, u32::MAX - used.live)

@@ -1,7 +1,7 @@
 //! Preemption: with the cluster's `preemption` on, a task that fits nowhere
 //! may stop tasks of a lower priority, as few as possible, the lowest
 //! priority first. They stop as on a drained node and are placed again. Until
-//! they have stopped, the node is reserved ("promised") for the waiting task.
+//! they have stopped, the node is reserved for the waiting task.
 
 use std::collections::BTreeMap;
 
@@ -91,28 +91,28 @@ impl Planner {
                 return false;
             }
         }
-        let promised = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
-        let pushed = self.reserve_nodes(draft, group, &wants, true);
-        self.release_reserved_nodes(promised);
-        pushed
+        let withdrawn = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
+        let preempted_any = self.reserve_nodes(draft, group, &wants, true);
+        self.release_reserved_nodes(withdrawn);
+        preempted_any
     }
 
     /// Reserves nodes for tasks of a group that fit nowhere: where others are stopping anyway
-    /// or, with `push`, where tasks of a lower priority can be. Returns whether any was stopped.
+    /// or, with `may_preempt`, where tasks of a lower priority can be. Returns whether any was stopped.
     pub(super) fn reserve_nodes(
         &mut self,
         draft: &mut PlanDraft,
         group: &TaskGroup,
         wants: &TaskRequirements,
-        push: bool,
+        may_preempt: bool,
     ) -> bool {
         if !is_preemption_enabled(draft) {
             return false;
         }
         let mut search = VictimSearch::default();
-        let (priority, mut pushed) = (wants.priority, false);
+        let (priority, mut preempted_any) = (wants.priority, false);
         for task in self.waiting_tasks(draft, group, TASKS_MAX) {
-            let found = self.find_node_and_victims(draft, wants, &mut search, push);
+            let found = self.find_node_and_victims(draft, wants, &mut search, may_preempt);
             let Some((number, victims)) = found else {
                 break;
             };
@@ -120,7 +120,7 @@ impl Planner {
                 break;
             };
             search.record_preemption(draft, wants, number, &node, &victims);
-            pushed |= !victims.is_empty();
+            preempted_any |= !victims.is_empty();
             for victim in &victims {
                 self.preempt_task(draft, victim, &task, priority);
             }
@@ -128,7 +128,7 @@ impl Planner {
             self.reservations
                 .insert(number, NodeReservation { priority, owner });
         }
-        pushed
+        preempted_any
     }
 
     /// Makes room for a task that may run on one node only.
@@ -149,11 +149,11 @@ impl Planner {
         for victim in &victims {
             self.preempt_task(draft, victim, task, wants.priority);
         }
-        let promise = NodeReservation {
+        let reservation = NodeReservation {
             priority: wants.priority,
             owner: ReservationOwner::Task(task.id().into()),
         };
-        self.reservations.insert(number, promise);
+        self.reservations.insert(number, reservation);
     }
 
     /// Whether a node can be reserved for tasks with these requirements.

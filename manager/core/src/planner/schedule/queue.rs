@@ -44,7 +44,7 @@ pub(in crate::planner) struct PendingQueue {
     pub(in crate::planner) unplaced: BTreeSet<TaskGroup>,
     /// Task groups that fit nowhere, and may get room where tasks of a lower priority stop: those of the
     /// highest priority first. Each is tried once after a change that may help it.
-    pub(super) pushing: BTreeSet<(Reverse<i32>, TaskGroup)>,
+    pub(super) preempting: BTreeSet<(Reverse<i32>, TaskGroup)>,
     /// Nodes that the verdict of each group counts as kept for tasks of a higher priority.
     pub(super) kept: BTreeMap<TaskGroup, BTreeSet<usize>>,
     /// Priorities of services, except those with the default of 0.
@@ -158,7 +158,7 @@ impl PendingQueue {
     pub(super) fn mark_for_preemption(&mut self, group: &TaskGroup) {
         let priority = self.group_priority(group);
         if self.may_have_tasks_below_priority(priority) {
-            self.pushing.insert((Reverse(priority), group.clone()));
+            self.preempting.insert((Reverse(priority), group.clone()));
         }
     }
 

@@ -73,17 +73,17 @@ impl VictimSearch {
 
 impl Planner {
     /// Returns the node for the group's next task, and the tasks to stop there; these only with
-    /// `push`.
+    /// `may_preempt`.
     pub(super) fn find_node_and_victims(
         &self,
         draft: &PlanDraft,
         wants: &TaskRequirements,
         search: &mut VictimSearch,
-        push: bool,
+        may_preempt: bool,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
         match self.find_node_with_stopping_tasks(draft, wants, search) {
             Some(number) => Some((number, Vec::new())),
-            None if push => self.cheapest_preemption(draft, wants, search),
+            None if may_preempt => self.cheapest_preemption(draft, wants, search),
             None => None,
         }
     }

@@ -43,10 +43,10 @@ fn progress_deadline_ns(config: &UpdateConfig) -> Option<Nanos> {
 impl Planner {
     /// Advances a service's update as far as its settings allow now.
     pub(super) fn advance_update(&mut self, draft: &mut PlanDraft, service: &Service) {
-        let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
+        let Some(index) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
-        let behind = fleet.outdated.len() + fleet.unreachable.len();
+        let behind = index.outdated.len() + index.unreachable.len();
         let status = service.update_status.clone();
         let Some(status) = status.filter(|_| is_updating(service)) else {
             if behind > 0 {
@@ -58,7 +58,7 @@ impl Planner {
             return;
         }
         let config = active_update_config(service);
-        let progress = RolloutProgress::new(fleet, &config, &status, draft.now);
+        let progress = RolloutProgress::new(index, &config, &status, draft.now);
         if progress.slots > status.slots {
             let slots = progress.slots;
             self.set_update_status(draft, service, UpdateStatus { slots, ..status });
@@ -82,8 +82,8 @@ impl Planner {
         let room = progress
             .remaining_parallelism(&config)
             .min(canary::remaining_canaries(service, &config, &progress));
-        let fleets = self.slot_indexes.get(&service.id().into()).into_iter();
-        let next: Vec<SlotKey> = fleets
+        let indexes = self.slot_indexes.get(&service.id().into()).into_iter();
+        let next: Vec<SlotKey> = indexes
             .flat_map(|f| &f.outdated)
             .take(room)
             .cloned()

@@ -40,17 +40,17 @@ pub(super) struct RolloutProgress {
 
 impl RolloutProgress {
     pub fn new(
-        fleet: &SlotIndex,
+        index: &SlotIndex,
         config: &UpdateConfig,
         status: &UpdateStatus,
         now: Nanos,
     ) -> Self {
         let monitor_ns = monitor_period_ns(config);
         let since = |ns: Nanos| (now.saturating_sub(ns).saturating_add(1), slot_key("", 0));
-        let watched = fleet.done.range(since(monitor_ns)..);
+        let watched = index.done.range(since(monitor_ns)..);
         let watched: Vec<Nanos> = watched.map(|(at, _)| *at).collect();
         let delay_ns = config.delay_ns.max(0);
-        let mut resting = fleet.done.range(since(delay_ns)..).map(|(at, _)| *at);
+        let mut resting = index.done.range(since(delay_ns)..).map(|(at, _)| *at);
         let resting = match delay_ns {
             0 => (0, None),
             _ => {
@@ -63,26 +63,26 @@ impl RolloutProgress {
             None => (0, None, None),
             // Resuming an update restarts the progress deadline of all slots.
             Some(ns) if status.state_since_ns.saturating_add(ns) > now => {
-                let first = fleet.in_flight.first();
+                let first = index.in_flight.first();
                 let first = first.map(|(at, _)| (*at).max(status.state_since_ns));
                 (0, None, first.map(|at| at.saturating_add(ns)))
             }
             Some(ns) => {
-                let mut late = fleet.in_flight.range(..since(ns));
+                let mut late = index.in_flight.range(..since(ns));
                 let first = late.next().map(|(_, key)| key.clone());
-                let next = fleet.in_flight.range(since(ns)..).next();
+                let next = index.in_flight.range(since(ns)..).next();
                 let overdue = usize::from(first.is_some()) + late.count();
                 (overdue, first, next.map(|(at, _)| at.saturating_add(ns)))
             }
         };
-        let behind = fleet.outdated.len() + fleet.unreachable.len();
-        let touched = fleet.in_flight.len() + fleet.done.len();
+        let behind = index.outdated.len() + index.unreachable.len();
+        let touched = index.in_flight.len() + index.done.len();
         Self {
             slots: ((behind + touched) as u64).max(status.slots),
             touched,
-            through: fleet.done.len() - watched.len(),
+            through: index.done.len() - watched.len(),
             behind,
-            coming: fleet.in_flight.len().saturating_sub(overdue),
+            coming: index.in_flight.len().saturating_sub(overdue),
             overdue,
             late,
             watched,

@@ -18,13 +18,13 @@ impl Planner {
         draft: &mut PlanDraft,
         service: &Service,
     ) -> bool {
-        let (Some(template), Some(fleet)) = (
+        let (Some(template), Some(index)) = (
             startable_previous_template(&draft.world, service),
             self.slot_indexes.get(&service.id().into()),
         ) else {
             return true;
         };
-        let touched = fleet.in_flight.iter().chain(&fleet.done);
+        let touched = index.in_flight.iter().chain(&index.done);
         let touched: Vec<SlotKey> = touched.map(|(_, key)| key.clone()).collect();
         for key in &touched {
             if draft.is_full() {

@@ -316,19 +316,20 @@ type StatusBySlot<'a> = BTreeMap<BackupSlotId<'a>, &'a SlotBackup>;
 /// scaled since its backups were set up.
 fn select_backup_slots<'a>(
     known: &[StatusBySlot<'a>],
-    seats: &[BackupSlotId<'a>],
+    slot_ids: &[BackupSlotId<'a>],
     most: usize,
 ) -> Vec<Vec<BackupSlotId<'a>>> {
-    let has = |seat: &BackupSlotId<'a>| known.iter().filter(|of| of.contains_key(seat)).count();
-    let mut left = most.saturating_sub(seats.iter().map(has).sum());
+    let has =
+        |slot_id: &BackupSlotId<'a>| known.iter().filter(|of| of.contains_key(slot_id)).count();
+    let mut left = most.saturating_sub(slot_ids.iter().map(has).sum());
     let mut allotted = vec![Vec::new(); known.len()];
-    for seat in seats {
+    for slot_id in slot_ids {
         for (known, allotted) in known.iter().zip(&mut allotted) {
-            if known.contains_key(seat) {
-                allotted.push(*seat);
+            if known.contains_key(slot_id) {
+                allotted.push(*slot_id);
             } else if left > 0 {
                 left -= 1;
-                allotted.push(*seat);
+                allotted.push(*slot_id);
             }
         }
     }
@@ -347,17 +348,18 @@ impl Planner {
             return;
         }
         let has_place = has_backup_destination(&draft.world);
-        let fleet = self.slot_indexes.get(&service_id.into());
-        let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
-        let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
+        let index = self.slot_indexes.get(&service_id.into());
+        let slot_ids = index.into_iter().flat_map(|index| index.occupied_slots());
+        let slot_ids: Vec<BackupSlotId<'_>> =
+            slot_ids.map(|(slot, node)| (*slot, &**node)).collect();
         let known = wanted.iter().map(|of| statuses_by_slot(&service, of));
         let known: Vec<StatusBySlot<'_>> = known.collect();
-        let allotted = select_backup_slots(&known, &seats, SLOT_BACKUPS_MAX);
+        let allotted = select_backup_slots(&known, &slot_ids, SLOT_BACKUPS_MAX);
         let each = wanted.iter().zip(known.iter().zip(allotted));
         let planned = each.map(|(settings, (known, allotted))| {
             // The slots of a stopped or idle service have no tasks, and come back with it.
-            let is_idle = seats.is_empty();
-            let seats = if service.is_stopped() || is_idle {
+            let is_idle = slot_ids.is_empty();
+            let slot_ids = if service.is_stopped() || is_idle {
                 known.keys().copied().collect()
             } else {
                 allotted
@@ -365,7 +367,7 @@ impl Planner {
             // A standstill that is owed to an idle service would meet its first visitor.
             let is_paused = is_idle && settings.stop && !service.is_stopped();
             let when = (has_place, is_paused);
-            plan_backup_status(&service, settings, (known, seats), when, draft.now)
+            plan_backup_status(&service, settings, (known, slot_ids), when, draft.now)
         });
         let planned: Vec<VolumeBackupStatus> = planned.collect();
         if planned != service.volume_backups {
@@ -400,7 +402,7 @@ fn statuses_by_slot<'a>(service: &'a Service, settings: &VolumeBackup) -> Status
 fn plan_backup_status(
     service: &Service,
     settings: &VolumeBackup,
-    (known, seats): (&StatusBySlot<'_>, Vec<BackupSlotId<'_>>),
+    (known, slot_ids): (&StatusBySlot<'_>, Vec<BackupSlotId<'_>>),
     (has_place, is_paused): (bool, bool),
     now: Nanos,
 ) -> VolumeBackupStatus {
@@ -409,8 +411,8 @@ fn plan_backup_status(
         (&before.cron, &before.timezone) == (&settings.cron, &settings.timezone)
     });
     let mut first = None;
-    let slots = seats.into_iter().map(|seat| {
-        let status = known.get(&seat).and_then(|slot| slot.status.clone());
+    let slots = slot_ids.into_iter().map(|slot_id| {
+        let status = known.get(&slot_id).and_then(|slot| slot.status.clone());
         let mut status = status.unwrap_or_default();
         if before != Some(settings) {
             // The new settings may be the remedy.
@@ -426,8 +428,8 @@ fn plan_backup_status(
             status.due_at_ns = *first.get_or_insert_with(next);
         }
         SlotBackup {
-            slot: seat.0,
-            node_id: seat.1.to_owned(),
+            slot: slot_id.0,
+            node_id: slot_id.1.to_owned(),
             status: Some(status),
         }
     });

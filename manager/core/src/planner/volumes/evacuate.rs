@@ -89,10 +89,10 @@ impl Planner {
                 let wants = self.current_requirements(draft, service, service.template_version);
                 TaskRequirements::clone(&wants)
             });
-            let shunned = last.map_or("", |last| last.to_node_id.as_str());
+            let last_resort = last.map_or("", |last| last.to_node_id.as_str());
             let usage = &self.usage;
             let demand = GroupRequirements { wants, usage };
-            match demand.best_node(world, &group, source.id(), shunned) {
+            match demand.best_node(world, &group, source.id(), last_resort) {
                 Ok(target) => {
                     let subject = format!("{}.{}", volume.name, world.version());
                     let id = draft.seed.id("move", &subject);

@@ -235,13 +235,13 @@ impl GroupRequirements<'_> {
         Some(MoveBlocker::Copy(volume.name.clone()))
     }
 
-    /// Returns the best node other than `but`, and `shunned` only if there is no other.
+    /// Returns the best node other than `but`, and `last_resort` only if there is no other.
     pub(in crate::planner) fn best_node<'w>(
         &self,
         world: &'w World,
         group: &VolumeGroup,
         but: &str,
-        shunned: &str,
+        last_resort: &str,
     ) -> Result<&'w Arc<Node>, BestRejectedCandidate> {
         // Moves under way count like the tasks that they bring.
         let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
@@ -257,7 +257,11 @@ impl GroupRequirements<'_> {
             let (same, all) = incoming.get(node.id()).copied().unwrap_or_default();
             let of_service = |id: &String| used.live_of.get(&id.as_str().into()).copied();
             let here: u32 = group.services.keys().filter_map(of_service).sum();
-            (node.id() == shunned, same + here as usize, all + used.live)
+            (
+                node.id() == last_resort,
+                same + here as usize,
+                all + used.live,
+            )
         };
         let candidates = || {
             let allowed = |node: &&Arc<Node>| {
