@@ -49,9 +49,7 @@ json_objects! {
     }
 
     #[serde_with::skip_serializing_none]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(crate) struct ClusterSpec from(spec: &v1::ClusterSpec, view: View) {
+    pub(crate) struct ClusterSpec from(spec: &v1::ClusterSpec, view: View): Deserialize {
         name: Option<String> = view.omit_default_in_api(spec.name.clone()),
         labels: BTreeMap<String, String>,
         orchestration: Orchestration = spec.into(),
@@ -84,9 +82,7 @@ json_objects! {
         ignore_volumes: bool,
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Orchestration from(spec: &v1::ClusterSpec) {
+    struct Orchestration from(spec: &v1::ClusterSpec): Deserialize {
         #[serde(skip_serializing_if = "Option::is_none")]
         task_history_retention_limit: Option<i64> = spec.task_history_limit,
     }
@@ -153,17 +149,13 @@ impl Default for Raft {
 }
 
 json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Dispatcher from(spec: &v1::ClusterSpec, view: View) {
+    struct Dispatcher from(spec: &v1::ClusterSpec, view: View): Deserialize {
         #[serde(skip_serializing_if = "Option::is_none")]
         heartbeat_period: Option<i64> =
             spec.heartbeat_period_ns.and_then(|ns| view.omit_default_in_api(ns)),
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct CaConfig from(spec: &v1::ClusterSpec, view: View) {
+    struct CaConfig from(spec: &v1::ClusterSpec, view: View): Deserialize {
         #[serde(skip_serializing_if = "Option::is_none")]
         node_cert_expiry: Option<i64> =
             spec.node_cert_expiry_ns.and_then(|ns| view.omit_default_in_api(ns)),
@@ -190,23 +182,19 @@ impl std::fmt::Debug for PrivateKey {
 }
 
 json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct TaskDefaults from(spec: &v1::ClusterSpec) {
+    struct TaskDefaults from(spec: &v1::ClusterSpec): Deserialize {
         #[serde(skip_serializing_if = "Option::is_none")]
         log_driver: Option<Driver> = spec.log_driver.as_ref().map(Into::into),
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct EncryptionConfig from(spec: &v1::ClusterSpec) {
+    struct EncryptionConfig from(spec: &v1::ClusterSpec): Deserialize {
         auto_lock_managers: bool = spec.autolock,
     }
 }
 
 /// Root certificate; in Docker's API with its subject and public key, in DER as base64.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(super) struct TlsInfo {
+pub(crate) struct TlsInfo {
     #[serde(rename = "TrustRoot", skip_serializing_if = "Option::is_none")]
     trust_root: Option<String>,
     #[serde(rename = "CertIssuerSubject", skip_serializing_if = "is_default")]

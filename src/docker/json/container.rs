@@ -238,9 +238,7 @@ impl ContainerSpec {
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct HealthCheck from(health: &v1::HealthCheck) {
+    struct HealthCheck from(health: &v1::HealthCheck): Deserialize {
         test: Vec<String>,
         interval: i64 = health.interval_ns,
         timeout: i64 = health.timeout_ns,
@@ -265,17 +263,13 @@ impl From<HealthCheck> for v1::HealthCheck {
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct DnsConfig from(dns: &v1::DnsConfig) {
+    struct DnsConfig from(dns: &v1::DnsConfig): Deserialize {
         nameservers: Vec<String>,
         search: Vec<String>,
         options: Vec<String>,
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Ulimit from(limit: &v1::Ulimit) {
+    struct Ulimit from(limit: &v1::Ulimit): Deserialize {
         name: String,
         hard: i64,
         soft: i64,

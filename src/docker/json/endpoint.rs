@@ -11,9 +11,7 @@ use super::{ConversionError, View, is_default, none_if_default};
 json_objects! {
     /// Requested ports and name resolution.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct EndpointSpec from(endpoint: &v1::EndpointSpec, view: View) {
+    pub(super) struct EndpointSpec from(endpoint: &v1::EndpointSpec, view: View): Deserialize {
         mode: Option<String> = Some(endpoint.mode().word().into()),
         #[serde(skip_deserializing)]
         sticky: Option<bool> = view.omit_in_api(none_if_default(endpoint.sticky)),
@@ -122,9 +120,7 @@ impl Endpoint {
 json_objects! {
     /// Published port.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct Port from(port: &v1::PortConfig, view: View) {
+    pub(super) struct Port from(port: &v1::PortConfig, view: View): Deserialize {
         name: String,
         protocol: String = port.protocol().word().into(),
         target_port: u32,
@@ -145,12 +141,9 @@ pub(super) fn convert_ports(ports: &[v1::PortConfig], view: View) -> Vec<Port> {
 
 /// Converts ports of virtual addresses, which are not published.
 fn convert_virtual_ports(all: &[v1::PortConfig], view: View) -> Vec<Port> {
-    let all = convert_ports(all, view).into_iter();
-    all.map(|port| Port {
-        publish_mode: String::new(),
-        ..port
-    })
-    .collect()
+    let mut ports = convert_ports(all, view);
+    ports.iter_mut().for_each(|port| port.publish_mode.clear());
+    ports
 }
 
 impl TryFrom<Port> for v1::PortConfig {

@@ -10,9 +10,7 @@ use super::{ConversionError, View, is_default, none_if_default};
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub struct Mount from(mount: &v1::Mount, view: View) {
+    pub struct Mount from(mount: &v1::Mount, view: View): Deserialize {
         #[serde(rename = "Type")]
         kind: String = mount_type_name(mount.r#type()).into(),
         source: String,
@@ -25,9 +23,7 @@ json_objects! {
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct BindOptions from(mount: &v1::Mount) {
+    struct BindOptions from(mount: &v1::Mount): Deserialize {
         propagation: String,
         non_recursive: bool,
         create_mountpoint: bool,
@@ -36,9 +32,7 @@ json_objects! {
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct VolumeOptions from(mount: &v1::Mount, view: View) {
+    struct VolumeOptions from(mount: &v1::Mount, view: View): Deserialize {
         no_copy: bool = mount.volume_no_copy,
         labels: BTreeMap<String, String> = mount.volume_labels.clone(),
         subpath: String = mount.volume_subpath.clone(),
@@ -53,17 +47,13 @@ json_objects! {
 
     /// Driver for a volume or for logs, with its options.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct Driver from(driver: &v1::LogDriver) {
+    pub(super) struct Driver from(driver: &v1::LogDriver): Deserialize {
         pub name: String,
         pub options: BTreeMap<String, String>,
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct TmpfsOptions from(mount: &v1::Mount) {
+    struct TmpfsOptions from(mount: &v1::Mount): Deserialize {
         size_bytes: i64 = mount.tmpfs_size_bytes,
         mode: u32 = mount.tmpfs_mode,
         /// Mount options, each a flag or a name with its value.

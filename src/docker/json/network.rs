@@ -54,24 +54,32 @@ struct ConfigFrom {
 }
 
 json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Ipam from(network: &v1::Network) {
+    struct Ipam from(network: &v1::Network): Deserialize {
         driver: String = "default".to_owned(),
         options: Option<BTreeMap<String, String>> = None,
         config: Vec<Subnet> = network.subnets.iter().map(Into::into).collect(),
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Subnet from(subnet: &v1::Subnet) {
+    pub(crate) struct Subnet from(subnet: &v1::Subnet): Deserialize {
         subnet: String,
         #[serde(rename = "IPRange")]
         range: String,
         gateway: String,
         #[serde(rename = "AuxiliaryAddresses")]
         reserved: BTreeMap<String, String>,
+    }
+}
+
+impl From<Subnet> for v1::Subnet {
+    fn from(subnet: Subnet) -> Self {
+        Self {
+            subnet: subnet.subnet,
+            gateway: subnet.gateway,
+            range: subnet.range,
+            reserved: subnet.reserved,
+            ..Self::default()
+        }
     }
 }
 
@@ -239,13 +247,6 @@ impl TryFrom<NetworkSpec> for v1::NetworkSpec {
                 "custom IPAM drivers (the managers assign addresses)",
             ));
         }
-        let subnets = ipam.config.into_iter().map(|subnet| v1::Subnet {
-            subnet: subnet.subnet,
-            gateway: subnet.gateway,
-            range: subnet.range,
-            reserved: subnet.reserved,
-            ..v1::Subnet::default()
-        });
         Ok(Self {
             name: wanted.name,
             labels: wanted.labels,
@@ -255,16 +256,14 @@ impl TryFrom<NetworkSpec> for v1::NetworkSpec {
             attachable: wanted.attachable,
             ingress: wanted.ingress,
             ipv6: wanted.ipv6.unwrap_or_default(),
-            subnets: subnets.collect(),
+            subnets: ipam.config.into_iter().map(Into::into).collect(),
         })
     }
 }
 
 json_objects! {
     /// Network attachment of a task: clients may write a name, and read an id.
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub struct AttachmentConfig from(attachment: &v1::NetworkAttachment) {
+    pub struct AttachmentConfig from(attachment: &v1::NetworkAttachment): Deserialize {
         target: String = attachment.network.clone(),
         #[serde(skip_serializing_if = "super::is_default")]
         aliases: Vec<String>,
@@ -304,42 +303,37 @@ impl NetworkIndex {
         self.0.get(id).map_or(id, |network| network.name())
     }
 
-    /// Returns an address with its prefix length, such as `10.0.1.5/24`; unchanged if the network
-    /// is unknown.
-    fn address_with_prefix(&self, network_id: &str, addr: &str) -> String {
-        let subnets = self.0.get(network_id).map(|network| network.subnets.iter());
-        let is_its = |subnet: &&v1::Subnet| subnet.subnet.contains(':') == addr.contains(':');
-        let subnet = subnets.and_then(|mut subnets| subnets.find(is_its));
-        match subnet.and_then(|subnet| subnet.subnet.split_once('/')) {
-            Some((_, length)) => format!("{addr}/{length}"),
-            None => addr.to_owned(),
-        }
-    }
-
-    /// Returns the addresses that clients see. On the ingress network only IPv4 is shown: IPv6 is
-    /// there without being configured, nobody addresses services by it, and monitoring that
-    /// discovers targets there would find each of them twice.
-    fn visible_addresses<'a>(
-        &self,
-        address: &'a v1::NetworkAddress,
-    ) -> impl Iterator<Item = &'a String> {
-        let network = self.0.get(&address.network_id);
-        let is_ingress = network.is_some_and(|network| network.is_ingress());
+    /// Returns the addresses that clients see, such as `10.0.1.5/24`; without a prefix length if the
+    /// network is unknown. On the ingress network only IPv4 is shown: IPv6 is there without being
+    /// configured, nobody addresses services by it, and monitoring that discovers targets there would
+    /// find each of them twice.
+    fn visible_addresses(&self, address: &v1::NetworkAddress) -> Vec<String> {
+        let Some(network) = self.0.get(&address.network_id) else {
+            return address.addrs.clone();
+        };
+        let with_prefix = |addr: &String| {
+            let mut subnets = network.subnets.iter();
+            let subnet = subnets.find(|subnet| subnet.subnet.contains(':') == addr.contains(':'));
+            match subnet.and_then(|subnet| subnet.subnet.split_once('/')) {
+                Some((_, length)) => format!("{addr}/{length}"),
+                None => addr.clone(),
+            }
+        };
         let addrs = address.addrs.iter();
-        addrs.filter(move |addr| !is_ingress || !addr.contains(':'))
+        let addrs = addrs.filter(|addr| !network.is_ingress() || !addr.contains(':'));
+        addrs.map(with_prefix).collect()
     }
 
     /// Returns a service's virtual IPs: one for each address family of each network.
     pub(crate) fn virtual_ips(&self, addresses: &[v1::NetworkAddress]) -> Vec<VirtualIp> {
-        let ips = |address: &v1::NetworkAddress| -> Vec<VirtualIp> {
-            self.visible_addresses(address)
-                .map(|addr| VirtualIp {
-                    addr: self.address_with_prefix(&address.network_id, addr),
-                    network_id: address.network_id.clone(),
-                })
-                .collect()
-        };
-        addresses.iter().flat_map(ips).collect()
+        let mut ips = Vec::new();
+        for address in addresses {
+            for addr in self.visible_addresses(address) {
+                let network_id = address.network_id.clone();
+                ips.push(VirtualIp { network_id, addr });
+            }
+        }
+        ips
     }
 
     /// Returns a task's network attachments.
@@ -347,12 +341,10 @@ impl NetworkIndex {
         let unknown = v1::Network::default();
         let attachment = |address: &v1::NetworkAddress| {
             let network = self.0.get(&address.network_id).unwrap_or(&unknown);
+            let spec = network.spec.clone().unwrap_or_default();
             NetworkAttachment {
-                network: AttachedNetwork::new(&address.network_id, network),
-                addresses: self
-                    .visible_addresses(address)
-                    .map(|addr| self.address_with_prefix(&address.network_id, addr))
-                    .collect(),
+                network: AttachedNetwork::new(network, &spec, &address.network_id),
+                addresses: self.visible_addresses(address),
             }
         };
         addresses.iter().map(attachment).collect()
@@ -388,93 +380,56 @@ pub struct NetworkAttachment {
     addresses: Vec<String>,
 }
 
-/// Network, as an attachment of a task shows it, in another format than the network's own.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AttachedNetwork {
-    #[serde(flatten)]
-    head: Head,
-    spec: AttachedNetworkSpec,
-    driver_state: Driver,
-    #[serde(rename = "IPAMOptions")]
-    ipam: AttachedNetworkIpam,
-}
-
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AttachedNetworkSpec {
-    name: String,
-    labels: BTreeMap<String, String>,
-    driver_configuration: Driver,
-    #[serde(rename = "IPv6Enabled", skip_serializing_if = "super::is_default")]
-    ipv6: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
-    internal: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
-    attachable: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
-    ingress: bool,
-    #[serde(rename = "IPAMOptions")]
-    ipam: AttachedNetworkIpam,
-    scope: &'static str,
-}
-
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AttachedNetworkIpam {
-    driver: Driver,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    configs: Vec<AttachedSubnet>,
-}
-
 json_objects! {
+    /// Network, as an attachment of a task shows it, in another format than the network's own.
+    struct AttachedNetwork from(network: &v1::Network, spec: &v1::NetworkSpec, id: &str) {
+        #[serde(flatten)]
+        head: Head = Head { id: id.to_owned(), ..Head::new(network.meta(), View::Api) },
+        spec: AttachedNetworkSpec = spec.into(),
+        driver_state: Driver = Driver { name: OVERLAY.into(), options: spec.options.clone() },
+        #[serde(rename = "IPAMOptions")]
+        ipam: AttachedNetworkIpam = AttachedNetworkIpam::new(&network.subnets, "default", spec),
+    }
+
+    /// Spec of such a network. That of Docker's own ingress network names no drivers.
+    struct AttachedNetworkSpec from(spec: &v1::NetworkSpec) {
+        name: String,
+        labels: BTreeMap<String, String>,
+        driver_configuration: Driver = Driver {
+            name: if spec.ingress { String::new() } else { OVERLAY.into() },
+            options: spec.options.clone(),
+        },
+        #[serde(rename = "IPv6Enabled", skip_serializing_if = "super::is_default")]
+        ipv6: bool = spec.ipv6 && !spec.ingress,
+        #[serde(skip_serializing_if = "super::is_default")]
+        internal: bool,
+        #[serde(skip_serializing_if = "super::is_default")]
+        attachable: bool,
+        #[serde(skip_serializing_if = "super::is_default")]
+        ingress: bool,
+        #[serde(rename = "IPAMOptions")]
+        ipam: AttachedNetworkIpam =
+            AttachedNetworkIpam::new(&spec.subnets, if spec.ingress { "" } else { "default" }, spec),
+        scope: &'static str = SWARM,
+    }
+
+    struct AttachedNetworkIpam from(subnets: &[v1::Subnet], name: &str, spec: &v1::NetworkSpec) {
+        driver: Driver = Driver { name: name.to_owned(), options: BTreeMap::new() },
+        /// Like its addresses, the ingress network's subnets are shown for IPv4 only.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        configs: Vec<AttachedSubnet> = subnets
+            .iter()
+            .filter(|subnet| !spec.ingress || !subnet.subnet.contains(':'))
+            .map(Into::into)
+            .collect(),
+    }
+
     struct AttachedSubnet from(subnet: &v1::Subnet) {
         subnet: String,
         #[serde(skip_serializing_if = "super::is_default")]
         range: String,
         #[serde(skip_serializing_if = "super::is_default")]
         gateway: String,
-    }
-}
-
-impl AttachedNetwork {
-    fn new(id: &str, network: &v1::Network) -> Self {
-        let spec = network.spec.clone().unwrap_or_default();
-        let driver = |name: &str, options| Driver {
-            name: name.to_owned(),
-            options,
-        };
-        let meta = v1::Meta {
-            id: id.to_owned(),
-            ..network.meta().clone()
-        };
-        let ipam = |name: &str, subnets: &[v1::Subnet]| {
-            // Like its addresses, the ingress network's subnets are shown for IPv4 only.
-            let subnets = subnets.iter();
-            let subnets = subnets.filter(|s| !spec.ingress || !s.subnet.contains(':'));
-            AttachedNetworkIpam {
-                driver: driver(name, BTreeMap::new()),
-                configs: subnets.map(Into::into).collect(),
-            }
-        };
-        // The spec of Docker's own ingress network names no drivers.
-        let named = |name: &'static str| if spec.ingress { "" } else { name };
-        Self {
-            head: Head::new(&meta, View::Api),
-            ipam: ipam("default", &network.subnets),
-            spec: AttachedNetworkSpec {
-                ipam: ipam(named("default"), &spec.subnets),
-                driver_configuration: driver(named(OVERLAY), spec.options.clone()),
-                name: spec.name,
-                labels: spec.labels,
-                ipv6: spec.ipv6 && !spec.ingress,
-                internal: spec.internal,
-                attachable: spec.attachable,
-                ingress: spec.ingress,
-                scope: SWARM,
-            },
-            driver_state: driver(OVERLAY, spec.options),
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
@@ -11,23 +11,21 @@ use super::cluster::TlsInfo;
 use super::placement::{Platform, ResourceAmounts};
 use super::{ConversionError, Head, View, is_default, none_if_default};
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Node {
-    #[serde(flatten)]
-    head: Head,
-    spec: NodeSpec,
-    description: Description,
-    status: Status,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    manager_status: Option<ManagerStatus>,
-}
-
 json_objects! {
+    pub struct Node from(node: &v1::Node, tls: Option<TlsInfo>, view: View) {
+        #[serde(flatten)]
+        head: Head = Head::new(node.meta(), view),
+        spec: NodeSpec = NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
+        description: Description =
+            Description::new(&node.description.clone().unwrap_or_default(), tls, view),
+        status: Status = Status::new(&node.status.clone().unwrap_or_default(), view),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        manager_status: Option<ManagerStatus> =
+            node.manager.as_ref().map(|manager| ManagerStatus::new(manager, view)),
+    }
+
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub struct NodeSpec from(spec: &v1::NodeSpec, view: View) {
+    pub struct NodeSpec from(spec: &v1::NodeSpec, view: View): Deserialize {
         name: String,
         #[serde_with(skip_apply)]
         labels: BTreeMap<String, String>,
@@ -125,18 +123,6 @@ impl Node {
     pub fn for_api(node: &v1::Node, root: Option<&v1::RootCa>) -> Self {
         let tls_info = root.map(|root| TlsInfo::for_node(node, root));
         Self::new(node, Some(tls_info.unwrap_or_default()), View::Api)
-    }
-
-    fn new(node: &v1::Node, tls_info: Option<TlsInfo>, view: View) -> Self {
-        let status = node.status.clone().unwrap_or_default();
-        let description = node.description.clone().unwrap_or_default();
-        Self {
-            head: Head::new(node.meta(), view),
-            spec: NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
-            description: Description::new(&description, tls_info, view),
-            status: Status::new(&status, view),
-            manager_status: node.manager.as_ref().map(|m| ManagerStatus::new(m, view)),
-        }
     }
 }
 

@@ -79,9 +79,7 @@ json_objects! {
 
     /// Architecture and operating system.
     #[serde_with::skip_serializing_none]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct Platform from(platform: &v1::Platform, view: View) {
+    pub(super) struct Platform from(platform: &v1::Platform, view: View): Deserialize {
         architecture: Option<String> = view.omit_default_in_api(platform.architecture.clone()),
         #[serde(rename = "OS")]
         os: Option<String> = view.omit_default_in_api(platform.os.clone()),
@@ -142,9 +140,7 @@ pub(super) struct Resources {
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Limits from(limits: &v1::ResourceLimits) {
+    struct Limits from(limits: &v1::ResourceLimits): Deserialize {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
         memory_bytes: i64,
@@ -153,9 +149,9 @@ json_objects! {
 
     /// Resources of a node, or reservations of a task.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct ResourceAmounts from(own: &v1::Resources, generic: &[v1::GenericResource]) {
+    pub(super) struct ResourceAmounts from(own: &v1::Resources, generic: &[v1::GenericResource]):
+        Deserialize
+    {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
         memory_bytes: i64,
@@ -165,19 +161,21 @@ json_objects! {
 
 impl Resources {
     /// Converts a task's resources; `None` if Docker's API omits them because there are none.
-    pub fn new(task: &v1::TaskSpec, view: View) -> Option<Self> {
-        let has_none = task.resources.is_none() && task.generic_resources.is_empty();
-        if has_none && view == View::Api {
+    pub fn new(
+        resources: Option<v1::ResourceRequirements>,
+        generic: &[v1::GenericResource],
+        view: View,
+    ) -> Option<Self> {
+        if resources.is_none() && generic.is_empty() && view == View::Api {
             return None;
         }
-        let resources = task.resources.unwrap_or_default();
+        let resources = resources.unwrap_or_default();
         let reserved = resources.reservations;
         let swap = resources.limits.unwrap_or_default();
         Some(Self {
             limits: resources.limits.as_ref().map(Into::into),
-            reservations: (reserved.is_some() || !task.generic_resources.is_empty()).then(|| {
-                ResourceAmounts::new(&reserved.unwrap_or_default(), &task.generic_resources)
-            }),
+            reservations: (reserved.is_some() || !generic.is_empty())
+                .then(|| ResourceAmounts::new(&reserved.unwrap_or_default(), generic)),
             swap_bytes: view.omit_in_api(swap.swap_bytes),
             memory_swappiness: view.omit_in_api(swap.swappiness),
         })

@@ -8,9 +8,7 @@ use super::{ConversionError, View, is_default, none_if_default};
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct RestartPolicy from(policy: &v1::RestartPolicy, view: View) {
+    pub(super) struct RestartPolicy from(policy: &v1::RestartPolicy, view: View): Deserialize {
         condition: String = policy.condition().word().into(),
         delay: Option<i64> = policy.delay_ns,
         #[serde(skip_deserializing)]
@@ -38,9 +36,7 @@ impl RestartPolicy {
 }
 
 json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct UpdateConfig from(config: &v1::UpdateConfig, view: View) {
+    pub(super) struct UpdateConfig from(config: &v1::UpdateConfig, view: View): Deserialize {
         parallelism: u64,
         #[serde(skip_serializing_if = "is_default")]
         delay: i64 = config.delay_ns,

@@ -10,9 +10,7 @@ use super::ConversionError;
 
 json_objects! {
     /// Security options of a container. The first two fields are null if they are unset.
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(crate) struct Privileges from(p: &v1::Privileges) {
+    pub(crate) struct Privileges from(p: &v1::Privileges): Deserialize {
         credential_spec: Option<Value> = None,
         #[serde(rename = "SELinuxContext")]
         selinux: Option<SeLinuxContext> = p.selinux.as_ref().map(Into::into),
@@ -23,9 +21,7 @@ json_objects! {
         no_new_privileges: bool,
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct SeLinuxContext from(label: &v1::SeLinuxContext) {
+    struct SeLinuxContext from(label: &v1::SeLinuxContext): Deserialize {
         disable: bool,
         user: String,
         role: String,
@@ -35,17 +31,13 @@ json_objects! {
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Seccomp from(settings: &v1::Seccomp) {
+    struct Seccomp from(settings: &v1::Seccomp): Deserialize {
         mode: String = seccomp_mode_name(settings.mode()).into(),
         /// Seccomp profile in base64.
         profile: String = STANDARD.encode(&settings.profile),
     }
 
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct AppArmor from(settings: &v1::AppArmor) {
+    struct AppArmor from(settings: &v1::AppArmor): Deserialize {
         #[serde(skip_serializing_if = "super::is_default")]
         mode: String = app_armor_mode_name(settings.mode()).into(),
     }

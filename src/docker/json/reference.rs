@@ -8,15 +8,30 @@ use super::ConversionError;
 
 json_objects! {
     /// Name, owner and mode of the file that has a secret or config in the container.
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct FileTarget from(file: &v1::FileReference) {
+    struct FileTarget from(file: &v1::FileReference): Deserialize {
         name: String = file.target.clone(),
         #[serde(rename = "UID")]
         uid: String,
         #[serde(rename = "GID")]
         gid: String,
         mode: u32,
+    }
+
+    pub(super) struct SecretReference from(file: &v1::FileReference): Deserialize {
+        file: Option<FileTarget> = Some(file.into()),
+        #[serde(rename = "SecretID")]
+        secret_id: String = file.id.clone(),
+        secret_name: String = file.name.clone(),
+    }
+
+    pub(super) struct ConfigReference from(file: &v1::FileReference): Deserialize {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        file: Option<FileTarget> = Some(file.into()),
+        #[serde(skip_serializing)]
+        runtime: Option<Value> = None,
+        #[serde(rename = "ConfigID")]
+        config_id: String = file.id.clone(),
+        config_name: String = file.name.clone(),
     }
 }
 
@@ -33,35 +48,10 @@ impl FileTarget {
     }
 }
 
-json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct SecretReference from(file: &v1::FileReference) {
-        file: Option<FileTarget> = Some(file.into()),
-        #[serde(rename = "SecretID")]
-        secret_id: String = file.id.clone(),
-        secret_name: String = file.name.clone(),
-    }
-}
-
 impl From<SecretReference> for v1::FileReference {
     fn from(secret: SecretReference) -> Self {
         let file = secret.file.unwrap_or_default();
         file.into_reference(secret.secret_id, secret.secret_name)
-    }
-}
-
-json_objects! {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct ConfigReference from(file: &v1::FileReference) {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        file: Option<FileTarget> = Some(file.into()),
-        #[serde(skip_serializing)]
-        runtime: Option<Value> = None,
-        #[serde(rename = "ConfigID")]
-        config_id: String = file.id.clone(),
-        config_name: String = file.name.clone(),
     }
 }
 

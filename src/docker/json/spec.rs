@@ -215,15 +215,14 @@ impl ServiceSpec {
 json_objects! {
     /// Task template.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    pub(super) struct TaskSpec from(task: &v1::TaskSpec, view: View) {
+    pub(super) struct TaskSpec from(task: &v1::TaskSpec, view: View): Deserialize {
         pub(super) container_spec: Option<ContainerSpec> = match (&task.container, view) {
             (Some(container), _) => Some(ContainerSpec::new(container, view)),
             (None, View::Inspect) => Some(ContainerSpec::new(&v1::ContainerSpec::default(), view)),
             (None, View::Api) => None,
         },
-        pub(super) resources: Option<Resources> = Resources::new(task, view),
+        pub(super) resources: Option<Resources> =
+            Resources::new(task.resources, &task.generic_resources, view),
         pub(super) restart_policy: Option<RestartPolicy> =
             task.restart.as_ref().map(|r| RestartPolicy::new(r, view)),
         placement: Option<Placement> = task.placement.as_ref().map(|p| Placement::new(p, view)),

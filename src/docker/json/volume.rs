@@ -2,38 +2,37 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{self, VolumeOwner};
 
 use super::{BackupStatus, none_if_default};
 
-/// Volume of a node.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Volume {
-    created_at: String,
-    driver: String,
-    labels: Option<BTreeMap<String, String>>,
-    mountpoint: String,
-    name: String,
-    options: Option<BTreeMap<String, String>>,
-    scope: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    usage_data: Option<VolumeUsageData>,
-    node: Node,
-    used_by: Vec<VolumeUser>,
-    /// Scheduled backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup: Option<BackupStatus>,
-    /// Whether the node did not answer, so that only the swarm's record is shown.
-    unreachable: bool,
-    #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    record: Option<VolumeRecord>,
-}
-
 json_objects! {
+    /// Volume of a node.
+    pub struct Volume from(volume: &v1::Volume, node_id: &str, hostname: &str, is_down: bool) {
+        created_at: String,
+        driver: String,
+        labels: Option<BTreeMap<String, String>> = none_if_default(volume.labels.clone()),
+        mountpoint: String,
+        name: String,
+        options: Option<BTreeMap<String, String>> = none_if_default(volume.options.clone()),
+        scope: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        usage_data: Option<VolumeUsageData> =
+            volume.size_bytes.map(|size| VolumeUsageData::new(volume, size)),
+        node: Node = Node::new(node_id, hostname),
+        used_by: Vec<VolumeUser> = volume.uses.iter().map(Into::into).collect(),
+        /// Scheduled backups.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        backup: Option<BackupStatus> = volume.backup.as_ref().map(Into::into),
+        /// Whether the node did not answer, so that only the swarm's record is shown.
+        unreachable: bool = is_down,
+        #[serde(flatten, skip_serializing_if = "Option::is_none")]
+        record: Option<VolumeRecord> =
+            volume.record.as_ref().map(|record| VolumeRecord::new(record, volume.owner(), node_id)),
+    }
+
     /// The swarm's record of a volume.
     struct VolumeRecord from(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) {
         kind: &'static str = record.kind().word(),
@@ -108,14 +107,12 @@ pub fn move_stage_name(stage: Stage) -> &'static str {
     }
 }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeUsageData {
-    ref_count: usize,
-    size: i64,
-}
-
 json_objects! {
+    struct VolumeUsageData from(volume: &v1::Volume, bytes: i64) {
+        ref_count: usize = volume.uses.len(),
+        size: i64 = bytes,
+    }
+
     struct Node from(id: &str, hostname: &str) {
         #[serde(rename = "ID")]
         id: String = id.to_owned(),
@@ -141,24 +138,6 @@ json_objects! {
 impl Volume {
     /// Converts a volume of the node with this id and name.
     pub fn for_node(volume: &v1::Volume, node_id: &str, node: &str, unreachable: bool) -> Self {
-        let record = volume.record.as_ref();
-        Self {
-            created_at: volume.created_at.clone(),
-            driver: volume.driver.clone(),
-            labels: none_if_default(volume.labels.clone()),
-            mountpoint: volume.mountpoint.clone(),
-            name: volume.name.clone(),
-            options: none_if_default(volume.options.clone()),
-            scope: volume.scope.clone(),
-            usage_data: volume.size_bytes.map(|size| VolumeUsageData {
-                ref_count: volume.uses.len(),
-                size,
-            }),
-            node: Node::new(node_id, node),
-            used_by: volume.uses.iter().map(Into::into).collect(),
-            backup: volume.backup.as_ref().map(Into::into),
-            unreachable,
-            record: record.map(|record| VolumeRecord::new(record, volume.owner(), node_id)),
-        }
+        Self::new(volume, node_id, node, unreachable)
     }
 }
