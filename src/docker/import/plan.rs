@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skep_compose::import::read::{
     self, UnsupportedKey, ignore_key_silently, ignore_key_with_warning,
@@ -95,22 +96,11 @@ const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ignore_key_with_warning("PluginSpec", "plugins must be installed on each engine"),
 ];
 
+/// Object of which only the spec is imported.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Service {
-    spec: json::ServiceSpec,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct File {
-    spec: file::FileSpec,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Node {
-    spec: NodeSpec,
+struct Object<S> {
+    spec: S,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -140,17 +130,7 @@ struct Network {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Ipam {
-    config: Vec<Pool>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Pool {
-    subnet: String,
-    gateway: String,
-    #[serde(rename = "IPRange")]
-    ip_range: String,
-    auxiliary_addresses: BTreeMap<String, String>,
+    config: Vec<json::network::Subnet>,
 }
 
 /// Whether Docker may have chosen the subnet from its default address pool.
@@ -167,7 +147,7 @@ pub fn plan_import(there: &DockerObjects, here: &ExistingNames) -> ImportPlan {
             plan.present.push(who);
             continue;
         }
-        let file = read::read_object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks);
+        let file = plan.read::<Object<file::FileSpec>>(config, &who);
         let refused = |error: json::ConversionError| Error::invalid(&who, error.to_string());
         match file.and_then(|file| FileSpec::try_from(file.spec).map_err(refused)) {
             Ok(spec) => plan.configs.push(spec),
@@ -229,11 +209,15 @@ impl ImportPlan {
         missing.map(|secret| secret.name.as_str()).collect()
     }
 
+    /// Deserializes an object, and warns about the keys that are not imported.
+    fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
+        read::read_object(value, who, UNSUPPORTED_KEYS, &mut self.remarks)
+    }
+
     fn add_node_labels(&mut self, node: &Value, here: &ExistingNames) {
         let hostname = str_at_pointer(node, "/Description/Hostname").to_owned();
         let who = format!("node {hostname}");
-        let spec = match read::read_object::<Node>(node, &who, UNSUPPORTED_KEYS, &mut self.remarks)
-        {
+        let spec = match self.read::<Object<NodeSpec>>(node, &who) {
             Ok(node) => node.spec,
             Err(error) => return self.refused.push(error),
         };
@@ -247,8 +231,7 @@ impl ImportPlan {
         if spec.labels.is_empty() {
             return;
         }
-        let found = here.nodes.get(&hostname.to_lowercase());
-        let Some(present) = found else {
+        let Some(present) = here.nodes.get(&hostname.to_lowercase()) else {
             let labels = spec.labels.iter().map(|(k, v)| format!("{k}={v}"));
             let labels: Vec<String> = labels.collect();
             let text = format!(
@@ -276,8 +259,7 @@ impl ImportPlan {
 
     fn add_network(&mut self, network: &Value, here: &ExistingNames) {
         let who = format!("network {}", str_at_pointer(network, "/Name"));
-        let read = read::read_object::<Network>(network, &who, UNSUPPORTED_KEYS, &mut self.remarks);
-        let network = match read {
+        let network = match self.read::<Network>(network, &who) {
             Ok(network) => network,
             Err(error) => return self.refused.push(error),
         };
@@ -289,20 +271,14 @@ impl ImportPlan {
             return self.present.push(who);
         }
         let mut subnets = Vec::new();
-        for pool in network.ipam.config {
-            if is_from_default_pool(&pool.subnet) {
+        for subnet in network.ipam.config.into_iter().map(Subnet::from) {
+            if is_from_default_pool(&subnet.subnet) {
                 let text = "gets a subnet from this swarm's pool, because its old one came from the \
                      Docker Swarm's pool";
                 self.remarks.add(&who, text);
                 continue;
             }
-            subnets.push(Subnet {
-                subnet: pool.subnet,
-                gateway: pool.gateway,
-                range: pool.ip_range,
-                reserved: pool.auxiliary_addresses,
-                ..Subnet::default()
-            });
+            subnets.push(subnet);
         }
         let mut options = network.options;
         // Removes the VXLAN ids that the other swarm assigned.
@@ -332,7 +308,7 @@ impl ImportPlan {
             let spec = service.pointer_mut(place).and_then(Value::as_object_mut);
             let found = spec.and_then(|spec| spec.remove("Networks"));
             let found: Vec<json::network::AttachmentConfig> = match found {
-                Some(found) => read::read_object(&found, who, UNSUPPORTED_KEYS, &mut self.remarks)?,
+                Some(found) => self.read(&found, who)?,
                 None => Vec::new(),
             };
             for network in found {
@@ -343,7 +319,7 @@ impl ImportPlan {
                 attached.push(attachment);
             }
         }
-        let read: Service = read::read_object(&service, who, UNSUPPORTED_KEYS, &mut self.remarks)?;
+        let read: Object<json::ServiceSpec> = self.read(&service, who)?;
         let spec = read.spec.merge_onto(ServiceSpec::default());
         let mut spec = spec.map_err(|error| Error::invalid(who, error.to_string()))?;
         spec.task.get_or_insert_default().networks = attached;
@@ -362,6 +338,15 @@ pub fn str_at_pointer<'a>(value: &'a Value, pointer: &str) -> &'a str {
     found.unwrap_or_default()
 }
 
+/// Returns the first object that has this text at `pointer`.
+pub(super) fn find_object<'a>(
+    objects: &'a [Value],
+    pointer: &str,
+    text: &str,
+) -> Option<&'a Value> {
+    objects.iter().find(|o| str_at_pointer(o, pointer) == text)
+}
+
 fn spec_name(object: &Value) -> &str {
     str_at_pointer(object, "/Spec/Name")
 }
@@ -378,10 +363,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> MissingSecret {
     let labels: String = labels.into_iter().flatten().filter_map(flag).collect();
     let holder = services.iter().find_map(|service| {
         let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
-        let files = files.and_then(Value::as_array)?;
-        let file = files
-            .iter()
-            .find(|f| str_at_pointer(f, "/SecretName") == own)?;
+        let file = find_object(files?.as_array()?, "/SecretName", own)?;
         Some((spec_name(service), str_at_pointer(file, "/File/Name")))
     });
     let create = format!("skep secret create {labels}{}", shell::quote_if_needed(own));

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_proto::Error;
-
 use super::old::{ExclusiveResource, ServiceActivity, SourceService, SourceSwarm, has_ended};
 use super::setup::PreflightFindings;
 use super::{TargetSwarm, array_at_pointer, is_takeover_pending};
@@ -64,13 +62,10 @@ pub fn check_unmigrated_services(
         connected_stacks(old, moving, others).join(" ")
     );
     for other in others {
-        let is_volume = |own: &&&SourceService| {
-            matches!(
-                find_shared_storage(own, other),
-                Some(ExclusiveResource::Volume { .. })
-            )
-        };
-        let writer = moving.iter().find(is_volume);
+        let writer = moving.iter().find(|own| {
+            let shared = find_shared_storage(own, other);
+            matches!(shared, Some(ExclusiveResource::Volume { .. }))
+        });
         let mut links = writer.into_iter().chain(moving);
         let Some((own, link)) =
             links.find_map(|own| Some((own, describe_shared_resource(old, own, other)?)))
@@ -81,14 +76,12 @@ pub fn check_unmigrated_services(
             "service {} would stay in the Docker Swarm, but shares {link} with service {}",
             other.name, own.name
         );
-        match (other.activity, writer) {
-            (ServiceActivity::Dormant, _) => {
-                found.warnings.push(format!("{message}; it is not running"))
-            }
-            (_, Some(_)) => found
-                .refusals
-                .push(Error::precondition(message).hint(&hint)),
-            (_, None) => found.risks.push(Error::precondition(message).hint(&hint)),
+        if other.activity == ServiceActivity::Dormant {
+            found.warnings.push(format!("{message}; it is not running"));
+        } else if writer.is_some() {
+            found.add_refusal(message, &hint);
+        } else {
+            found.add_risk(message, &hint);
         }
     }
 }
@@ -134,7 +127,7 @@ pub fn check_standalone_containers(
                 );
                 let hint =
                     "convert it to a service first, or connect it to the new network afterwards";
-                found.risks.push(Error::precondition(message).hint(hint));
+                found.add_risk(message, hint);
             }
         }
     }

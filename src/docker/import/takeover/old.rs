@@ -1,7 +1,7 @@
 //! Services of the Docker Swarm as they were before any takeover paused them, and the volumes, paths
 //! and ports that their containers cannot share with new ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::pause::PauseRecord;
 use super::{READER, array_at_pointer};
-use crate::import::plan::{DockerObjects, str_at_pointer};
+use crate::import::plan::{DockerObjects, find_object, str_at_pointer};
 
 /// The Docker Swarm.
 #[derive(Debug, Clone, Default)]
@@ -191,13 +191,12 @@ impl SourceSwarm {
             let groups = self.services.iter().map(|service| service.group.as_str());
             let groups = Vec::from_iter(groups.collect::<BTreeSet<_>>());
             let message = format!("the Docker Swarm has no stack or service {name}");
-            return Err(
-                Error::new(Code::NotFound, message).hint(if groups.is_empty() {
-                    "the Docker Swarm has no services".to_owned()
-                } else {
-                    format!("available: {}", groups.join(", "))
-                }),
-            );
+            let hint = if groups.is_empty() {
+                "the Docker Swarm has no services".to_owned()
+            } else {
+                format!("available: {}", groups.join(", "))
+            };
+            return Err(Error::new(Code::NotFound, message).hint(hint));
         }
         let is_selected =
             |s: &&SourceService| names.is_empty() || names.iter().any(|n| is_named(s, n));
@@ -206,15 +205,11 @@ impl SourceSwarm {
 
     /// Returns the service as it was listed.
     pub fn raw_service(&self, service: &SourceService) -> &Value {
-        let mut services = self.objects.services.iter();
-        let found = services.find(|listed| str_at_pointer(listed, "/ID") == service.id);
-        found.unwrap_or(&Value::Null)
+        find_object(&self.objects.services, "/ID", &service.id).unwrap_or(&Value::Null)
     }
 
     pub fn node(&self, id: &str) -> &Value {
-        let mut nodes = self.objects.nodes.iter();
-        let found = nodes.find(|node| str_at_pointer(node, "/ID") == id);
-        found.unwrap_or(&Value::Null)
+        find_object(&self.objects.nodes, "/ID", id).unwrap_or(&Value::Null)
     }
 
     /// Returns the name of a node, or its id if it has left.
@@ -274,11 +269,9 @@ fn exclusive_resource_for_mount(mount: &Value) -> Option<ExclusiveResource> {
     let is_read_only = mount.get("ReadOnly") == Some(&Value::Bool(true));
     match str_at_pointer(mount, "/Type") {
         "volume" if !source.is_empty() => {
-            let options = mount
-                .pointer("/VolumeOptions/DriverConfig/Options")
-                .cloned();
-            let options = options.and_then(|options| serde_json::from_value(options).ok());
-            let options: std::collections::BTreeMap<String, String> = options.unwrap_or_default();
+            let options = mount.pointer("/VolumeOptions/DriverConfig/Options");
+            let options = options.and_then(|options| serde_json::from_value(options.clone()).ok());
+            let options: BTreeMap<String, String> = options.unwrap_or_default();
             let driver = str_at_pointer(mount, "/VolumeOptions/DriverConfig/Name");
             // A volume that binds a directory is as local as that directory.
             let is_bind = options.get("o").is_some_and(|o| o.contains("bind"));

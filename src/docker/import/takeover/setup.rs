@@ -36,6 +36,16 @@ pub struct PreflightFindings {
     pub warnings: Vec<String>,
 }
 
+impl PreflightFindings {
+    pub(super) fn add_refusal(&mut self, message: String, hint: impl Into<String>) {
+        self.refusals.push(Error::precondition(message).hint(hint));
+    }
+
+    pub(super) fn add_risk(&mut self, message: String, hint: impl Into<String>) {
+        self.risks.push(Error::precondition(message).hint(hint));
+    }
+}
+
 /// A write to this swarm.
 #[derive(Debug, Clone)]
 pub struct SetupStep {
@@ -162,7 +172,7 @@ impl<'a> TakeoverPlan<'a> {
                     );
                     setup.add_step(text, Verb::RemoveService(remove));
                 }
-                Some(_) => setup.add_blocker(
+                Some(_) => setup.findings.add_refusal(
                     format!("service {} exists in both swarms", spec.name),
                     format!(
                         "remove the one you do not need; in this swarm: skep service rm {}",
@@ -193,18 +203,12 @@ impl<'a> TakeoverPlan<'a> {
         self.steps.push(SetupStep { text, verb });
     }
 
-    fn add_blocker(&mut self, message: String, hint: impl Into<String>) {
-        self.findings
-            .refusals
-            .push(Error::precondition(message).hint(hint));
-    }
-
     fn check_managers(&mut self, new: &TargetSwarm) {
         for node in new.nodes.iter().filter(|_| new.level < STANDBY_LEVEL) {
             let level = node.manager.as_ref().map(|manager| manager.level);
             if level.is_some_and(|level| level < STANDBY_LEVEL) {
                 let host = node.hostname();
-                self.add_blocker(
+                self.findings.add_refusal(
                     format!("manager {host} is down or runs an older version"),
                     "an older manager would start the new tasks too early: upgrade it first",
                 );
@@ -219,7 +223,7 @@ impl<'a> TakeoverPlan<'a> {
         if service.activity == ServiceActivity::Active
             && matches!(update, "updating" | "rollback_started")
         {
-            self.add_blocker(
+            self.findings.add_refusal(
                 format!("service {name} is being updated"),
                 "wait for the update to finish",
             );
@@ -227,7 +231,7 @@ impl<'a> TakeoverPlan<'a> {
         let mut unended = service_tasks(&service.id, &old.tasks).filter(|task| !has_ended(task));
         if old::is_job(&service.spec) {
             if unended.next().is_some() {
-                self.add_blocker(
+                self.findings.add_refusal(
                     format!("job {name} is running"),
                     "wait for it to finish, or remove it",
                 );
@@ -242,7 +246,7 @@ impl<'a> TakeoverPlan<'a> {
             .find(|id| !old.node(id).is_null() && !old.is_node_up(id));
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
-            self.add_blocker(
+            self.findings.add_refusal(
                 format!(
                     "node {host} is down in the Docker Swarm, and a task of service {name} on it \
                      may still be using {claim}"
@@ -313,25 +317,18 @@ impl<'a> TakeoverPlan<'a> {
         service: &SourceService,
         spec: &mut ServiceSpec,
     ) {
-        let ports = spec
-            .endpoint
-            .iter_mut()
-            .flat_map(|endpoint| &mut endpoint.ports);
-        let mut assigned =
-            array_at_pointer(old.raw_service(service), "/Endpoint/Ports").collect::<Vec<_>>();
+        let ports = spec.endpoint.iter_mut().flat_map(|e| &mut e.ports);
+        let mut ports: Vec<_> = ports.filter(|p| p.mode() == PortMode::Ingress).collect();
+        let assigned = array_at_pointer(old.raw_service(service), "/Endpoint/Ports");
+        let mut assigned: Vec<_> = assigned.collect();
         let number = |port: &serde_json::Value, key| u32::try_from(port.get(key)?.as_u64()?).ok();
-        let mut ports: Vec<_> = ports
-            .filter(|port| port.mode() == PortMode::Ingress)
-            .collect();
         // Ports with a number come first, so that no other one gets theirs.
         ports.sort_by_key(|port| port.published_port == 0);
         for port in &mut ports {
             let position = assigned.iter().position(|other| {
+                let protocol = str_at_pointer(other, "/Protocol").to_uppercase();
                 str_at_pointer(other, "/PublishMode") != "host"
-                    && port
-                        .protocol()
-                        .as_str_name()
-                        .ends_with(&str_at_pointer(other, "/Protocol").to_uppercase())
+                    && port.protocol().as_str_name().ends_with(&protocol)
                     && number(other, "TargetPort") == Some(port.target_port)
                     && (port.published_port == 0
                         || number(other, "PublishedPort") == Some(port.published_port))
@@ -426,7 +423,7 @@ impl<'a> TakeoverPlan<'a> {
             };
             let name = &service.name;
             let message = format!("service {name} uses {claim} on {host}, which {problem}");
-            self.add_blocker(message, hint);
+            self.findings.add_refusal(message, hint);
         }
         hosts
     }
@@ -469,9 +466,7 @@ impl<'a> TakeoverPlan<'a> {
                          {} still uses it",
                         user.name()
                     );
-                    self.findings
-                        .risks
-                        .push(Error::precondition(message).hint(hint));
+                    self.findings.add_risk(message, hint);
                     continue;
                 }
                 let remove = RemoveNetwork {

@@ -76,18 +76,11 @@ impl TaskMonitor {
             }
         };
         let count = |state| live().filter(|task| task.state() >= state).count();
-        let (reached, underway, word) = match self.goal {
-            TaskState::Ready => (
-                count(TaskState::Ready),
-                count(TaskState::Assigned),
-                "prepared",
-            ),
-            _ => (
-                count(TaskState::Running),
-                count(TaskState::Starting),
-                "running",
-            ),
+        let (goal, underway, word) = match self.goal {
+            TaskState::Ready => (TaskState::Ready, TaskState::Assigned, "prepared"),
+            _ => (TaskState::Running, TaskState::Starting, "running"),
         };
+        let (reached, underway) = (count(goal), count(underway));
         let mut status = ServiceProgress {
             is_there: reached >= required,
             text: format!("{reached} of {} {word}", required.max(reached)),
@@ -136,16 +129,12 @@ fn failure_reason(tasks: &[&Task]) -> Option<String> {
         return Some("no node meets the placement constraints".into());
     }
     let failed = tasks.iter().filter(|task| has_failed(task));
-    let failed = failed
-        .max_by_key(|task| task.meta().created_at_ns)
-        .map(
-            |task| match task.status.as_ref().map_or("", |s| s.error.as_str()) {
-                "" => "the container exited".to_owned(),
-                error => error.to_owned(),
-            },
-        );
-    let mut unplaced = tasks
-        .iter()
-        .filter(|task| task.is_live() && !task.is_placed());
-    failed.or_else(|| unplaced.find_map(|task| Some(task.verdict.as_ref()?.summary.clone())))
+    if let Some(task) = failed.max_by_key(|task| task.meta().created_at_ns) {
+        return match task.status.as_ref().map_or("", |s| s.error.as_str()) {
+            "" => Some("the container exited".to_owned()),
+            error => Some(error.to_owned()),
+        };
+    }
+    let mut unplaced = tasks.iter().filter(|t| t.is_live() && !t.is_placed());
+    unplaced.find_map(|task| Some(task.verdict.as_ref()?.summary.clone()))
 }
