@@ -10,13 +10,12 @@ use skep_proto::objects::Identified;
 use super::body::{self, RequestBody};
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
-use super::networks::percent_encode;
-use super::response::ApiResult;
+use super::query::percent_encode;
+use super::response::{ApiResult, forward_response};
 use super::router::ApiCall;
-use super::system::forward_response;
 
 /// Names of the engine's predefined networks; empty means the default one.
-const OF_THE_ENGINE: [&str; 5] = ["", "default", "bridge", "host", "none"];
+const PREDEFINED: [&str; 5] = ["", "default", "bridge", "host", "none"];
 
 /// Maximum networks of a new container, because each is looked up on the engine.
 const NETWORKS_MAX: usize = 256;
@@ -30,7 +29,10 @@ pub(super) async fn create_container(call: &ApiCall<'_>, sent: RequestBody) -> A
         for name in requested_networks(&wanted)? {
             if let Some(local) = LocalNetwork::find(call.router.engine(), &name).await? {
                 local.check_attachable(&name)?;
-                is_changed |= local.name != name && rename_network(&mut wanted, &name, &local.name);
+                if local.name != name {
+                    rename_network(&mut wanted, &name, &local.name);
+                    is_changed = true;
+                }
                 let endpoints = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig");
                 if let Some(endpoint) = endpoints.and_then(|all| all.get_mut(&local.name)) {
                     is_changed |= substitute_engine_network_id(endpoint, &local);
@@ -87,7 +89,7 @@ fn requested_networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
     let endpoints = endpoints.and_then(Value::as_object);
     let endpoints = endpoints.into_iter().flat_map(|all| all.keys().cloned());
     let mut all: Vec<String> = mode.into_iter().chain(endpoints).collect();
-    all.retain(|name| !OF_THE_ENGINE.contains(&name.as_str()) && !name.starts_with("container:"));
+    all.retain(|name| !PREDEFINED.contains(&name.as_str()) && !name.starts_with("container:"));
     all.sort_unstable();
     all.dedup();
     if all.len() > NETWORKS_MAX {
@@ -100,7 +102,7 @@ fn requested_networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
 }
 
 /// Replaces a network's name or id in a create request by the engine's name for it.
-fn rename_network(wanted: &mut Value, from: &str, to: &str) -> bool {
+fn rename_network(wanted: &mut Value, from: &str, to: &str) {
     let mode = wanted.pointer_mut("/HostConfig/NetworkMode");
     if let Some(mode) = mode.filter(|mode| mode.as_str() == Some(from)) {
         *mode = json!(to);
@@ -111,7 +113,6 @@ fn rename_network(wanted: &mut Value, from: &str, to: &str) -> bool {
     {
         endpoints.insert(to.to_owned(), endpoint);
     }
-    true
 }
 
 /// Replaces the swarm's id of a network by the engine's in the settings of an endpoint, which

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 4 << 20;
 const DROPPED_BYTES_MAX: usize = 64 << 20;
 
 /// Timeout for the next chunk of a request's body.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Body of a request, buffered or still arriving.
 pub(super) type RequestBody = UnsyncBoxBody<Bytes, hyper::Error>;
@@ -48,9 +48,9 @@ pub(super) async fn read_to_end(mut body: RequestBody) -> Result<Vec<u8>, ApiErr
     let mut bytes = Vec::new();
     let mut length = 0_usize;
     loop {
-        let frame = tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await;
+        let frame = tokio::time::timeout(CHUNK_TIMEOUT, body.frame()).await;
         let frame = frame.map_err(|_| {
-            let text = format!("timed out reading the request body: no data for {PIECE_TIMEOUT:?}");
+            let text = format!("timed out reading the request body: no data for {CHUNK_TIMEOUT:?}");
             ApiError::new(StatusCode::REQUEST_TIMEOUT, text)
         })?;
         let Some(frame) = frame else { break };

@@ -25,7 +25,7 @@ use super::relay::relay;
 use super::response::finalise_response;
 use super::router::{MatchedRoute, Router};
 use super::routes::ReplyMode;
-use super::wire::{PIECE_TIMEOUT, SerializedResponse, with_timeout};
+use super::wire::{CHUNK_TIMEOUT, SerializedResponse, with_timeout};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -35,7 +35,7 @@ const HEAD_BYTES: usize = 4 << 10;
 const BUFFER_BYTES: usize = 16 << 10;
 /// Maximum body size that is buffered before the request is handled, bytes; larger ones are
 /// streamed.
-const PLAIN_BYTES_MAX: usize = 4 << 20;
+const BUFFERED_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of a request's head, bytes: Go's default, and so Docker's.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 /// Timeout for a request's head, as in Docker.
@@ -86,8 +86,8 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
         tokio::spawn(async move {
             let _slot = slot;
             let served = async {
-                let (client, behalf) = client.handshake().await?;
-                serve_client(client, &router.for_caller(behalf)).await
+                let (client, caller) = client.handshake().await?;
+                serve_client(client, &router.for_caller(caller)).await
             };
             if let Err(error) = served.await {
                 tracing::debug!(%error, "Docker client connection failed");
@@ -126,20 +126,20 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
                 () = router.wait_until_access_revoked() => Ok(()),
             };
         }
-        let Some(matched) = MatchedRoute::find(head.method(), head.path()) else {
+        let Some(matched) = MatchedRoute::find(&head.method, head.path()) else {
             break head;
         };
         match head.fixed_body_length() {
             Some(length)
-                if length <= PLAIN_BYTES_MAX && matched.reply_mode() != ReplyMode::Streamed =>
+                if length <= BUFFERED_BYTES_MAX && matched.reply_mode() != ReplyMode::Streamed =>
             {
-                let body = take_body(&mut stream, &mut bytes, head.length(), length).await?;
-                let turn = router.acquire_read_permit(&matched).await;
-                let response = match &turn {
+                let body = take_body(&mut stream, &mut bytes, head.length, length).await?;
+                let permit = router.acquire_read_permit(&matched).await;
+                let response = match &permit {
                     Ok(_) => router.respond_buffered(&matched, &head, body).await,
                     Err(error) => {
                         let response = finalise_response(Err(error.clone().into()));
-                        SerializedResponse::new(response, head.method()).await
+                        SerializedResponse::new(response, &head.method).await
                     }
                 };
                 response.write(&mut stream).await?;
@@ -158,7 +158,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
     };
     engine.write_all(&head.encode_for_engine()).await?;
     engine
-        .write_all(bytes.get(head.length()..).unwrap_or_default())
+        .write_all(bytes.get(head.length..).unwrap_or_default())
         .await?;
     tokio::select! {
         relayed = relay(stream, engine) => relayed,
@@ -180,21 +180,21 @@ async fn serve_last_request(
     router: &Arc<Router>,
     matched: Result<MatchedRoute, Error>,
 ) -> io::Result<()> {
-    let turn = match &matched {
+    let permit = match &matched {
         Ok(matched) => router.acquire_read_permit(matched).await,
         Err(_) => Ok(None),
     };
     // People read streams at their own pace.
-    let patience = WriteTimeoutExemption::default();
-    patience.set(matches!(&matched, Ok(matched) if matched.reply_mode() == ReplyMode::Streamed));
-    let matched = matched.and_then(|matched| match &turn {
+    let exemption = WriteTimeoutExemption::default();
+    exemption.set(matches!(&matched, Ok(matched) if matched.reply_mode() == ReplyMode::Streamed));
+    let matched = matched.and_then(|matched| match &permit {
         Ok(_) => Ok(matched),
         Err(error) => Err(error.clone()),
     });
     let io = WriteTimeoutStream::new(
         prepend_buffered_bytes(stream, bytes),
-        patience,
-        PIECE_TIMEOUT,
+        exemption,
+        CHUNK_TIMEOUT,
     );
     let respond = |request: Request<Incoming>| async {
         match &matched {

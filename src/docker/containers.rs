@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 
 use hyper::body::Bytes;
 use hyper::{Method, Response, StatusCode};
+use serde_json::Value;
 use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
 
-use super::error::ApiError;
 use super::local_network::LocalNetwork;
-use super::networks::parse_json_array;
 use super::query::encode_filters;
-use super::response::ApiResult;
+use super::response::{ApiResponse, ApiResult, forward_response, parse_engine_json};
 use super::router::ApiCall;
-use super::system::forward_response;
 
 /// Label that the containers of all tasks have.
 const TASK_LABEL: &str = "com.docker.swarm.task";
@@ -50,32 +48,30 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
     let query = query.encode_with_param("filters", &encode_filters(&filters));
     let mut response = get_from_engine(call, &format!("{}?{query}", call.path())).await?;
     if is_task == Some(false) && response.status() == StatusCode::OK {
-        let mut all = parse_json_array(response.body())?;
+        let mut all: Vec<Value> = parse_engine_json(response.body())?;
         let label = format!("/Labels/{TASK_LABEL}");
         all.retain(|container| container.pointer(&label).is_none());
         all.truncate(limit.unwrap_or(usize::MAX));
-        *response.body_mut() = format!("{}\n", serde_json::Value::Array(all)).into();
+        *response.body_mut() = format!("{}\n", Value::Array(all)).into();
     }
-    Ok(forward_response(
-        response.map(|body| rewrite_network_references(body, &networks)),
-    ))
+    Ok(forward_rewritten(response, &networks))
 }
 
 /// Answers `GET /containers/{container}/json`.
 pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
     let response = get_from_engine(call, &call.target).await?;
     let networks = LocalNetwork::list(call.router.engine()).await?;
-    Ok(forward_response(
-        response.map(|body| rewrite_network_references(body, &networks)),
-    ))
+    Ok(forward_rewritten(response, &networks))
 }
 
 /// Sends a request to the engine, which may take long to add up the sizes of containers.
-async fn get_from_engine(call: &ApiCall<'_>, target: &str) -> Result<Response<Bytes>, ApiError> {
-    let engine = call.router.engine();
-    Ok(engine
-        .send_long_running(Method::GET, target, Bytes::new())
-        .await?)
+async fn get_from_engine(call: &ApiCall<'_>, target: &str) -> skep_proto::Result<Response<Bytes>> {
+    let (engine, body) = (call.router.engine(), Bytes::new());
+    engine.send_long_running(Method::GET, target, body).await
+}
+
+fn forward_rewritten(response: Response<Bytes>, networks: &[LocalNetwork]) -> ApiResponse {
+    forward_response(response.map(|body| rewrite_network_references(body, networks)))
 }
 
 /// Removes the filter `is-task` and returns its value. An invalid one stays, for the engine to

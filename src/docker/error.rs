@@ -95,42 +95,26 @@ impl From<Error> for ApiError {
             hint => format!("{error} ({hint})"),
         };
         let needs_manager = error.code() == Code::NotManager;
-        let status = match error.code() {
-            Code::Invalid | Code::Ambiguous | Code::Precondition => StatusCode::BAD_REQUEST,
-            Code::NotFound => StatusCode::NOT_FOUND,
-            Code::Exists => StatusCode::CONFLICT,
-            Code::Permission => StatusCode::FORBIDDEN,
-            Code::Unsupported => StatusCode::NOT_IMPLEMENTED,
-            Code::Unavailable | Code::NotManager => StatusCode::SERVICE_UNAVAILABLE,
-            Code::OutOfSequence | Code::Timeout | Code::Exhausted | Code::Internal => {
-                StatusCode::INTERNAL_SERVER_ERROR
+        let rpc = |code| format_rpc_error(code, &text);
+        let internal = StatusCode::INTERNAL_SERVER_ERROR;
+        let (status, message) = match error.code() {
+            Code::Invalid if !error.field.starts_with("filters") => {
+                (StatusCode::BAD_REQUEST, rpc("InvalidArgument"))
             }
-        };
-        let message = match error.code() {
-            Code::NotFound | Code::Ambiguous => error.message,
-            Code::Invalid if error.field.starts_with("filters") => error.message,
-            Code::OutOfSequence => format_rpc_error("Unknown", "update out of sequence"),
-            Code::Exists => match error.object.split_once(' ') {
-                Some(("service", _)) => format_rpc_error(
-                    "AlreadyExists",
-                    &format!(
-                        "name conflicts with an existing object: {} already exists",
-                        error.object
-                    ),
-                ),
-                Some(("network", name)) => format!("network with name {name} already exists"),
-                Some(_) => {
-                    format_rpc_error("AlreadyExists", &format!("{} already exists", error.object))
-                }
-                None => format_rpc_error("AlreadyExists", &text),
-            },
-            Code::Invalid => format_rpc_error("InvalidArgument", &text),
-            Code::Precondition => format_rpc_error("FailedPrecondition", &text),
-            Code::Permission => format_rpc_error("PermissionDenied", &text),
-            Code::Unsupported => format_rpc_error("Unimplemented", &text),
-            Code::Timeout => format_rpc_error("DeadlineExceeded", &text),
-            Code::Exhausted => format_rpc_error("ResourceExhausted", &text),
-            Code::Unavailable | Code::NotManager | Code::Internal => text,
+            Code::Invalid | Code::Ambiguous => (StatusCode::BAD_REQUEST, error.message),
+            Code::Precondition => (StatusCode::BAD_REQUEST, rpc("FailedPrecondition")),
+            Code::NotFound => (StatusCode::NOT_FOUND, error.message),
+            Code::Exists => (StatusCode::CONFLICT, format_conflict(&error.object, &text)),
+            Code::Permission => (StatusCode::FORBIDDEN, rpc("PermissionDenied")),
+            Code::Unsupported => (StatusCode::NOT_IMPLEMENTED, rpc("Unimplemented")),
+            Code::Unavailable | Code::NotManager => (StatusCode::SERVICE_UNAVAILABLE, text),
+            Code::OutOfSequence => (
+                internal,
+                format_rpc_error("Unknown", "update out of sequence"),
+            ),
+            Code::Timeout => (internal, rpc("DeadlineExceeded")),
+            Code::Exhausted => (internal, rpc("ResourceExhausted")),
+            Code::Internal => (internal, text),
         };
         Self {
             status,
@@ -138,6 +122,19 @@ impl From<Error> for ApiError {
             needs_manager,
         }
     }
+}
+
+/// Returns Swarm's message for an object, such as `service web`, whose name is taken.
+fn format_conflict(object: &str, text: &str) -> String {
+    let text = match object.split_once(' ') {
+        Some(("network", name)) => return format!("network with name {name} already exists"),
+        Some(("service", _)) => {
+            format!("name conflicts with an existing object: {object} already exists")
+        }
+        Some(_) => format!("{object} already exists"),
+        None => text.to_owned(),
+    };
+    format_rpc_error("AlreadyExists", &text)
 }
 
 /// Formats a manager's error as the engine passes it on.

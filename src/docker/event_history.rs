@@ -42,11 +42,12 @@ impl EventHistory {
             return Ok(whole);
         }
         let end = until.map_or(now, |until| until.min(now));
-        let ask = |query: String| format!("{}?{query}", call.path());
+        let target_with = |name: &str, at_ns: i64| {
+            let query = call.query.encode_with_param(name, &format_timestamp(at_ns));
+            format!("{}?{query}", call.path())
+        };
         let mut events = Vec::new();
-        let target = ask(call
-            .query
-            .encode_with_param("until", &format_timestamp(end)));
+        let target = target_with("until", end);
         match call.send_to_engine(Method::GET, &target).await {
             Ok(response) if response.status() == StatusCode::OK => {
                 let lines = response.body().split_inclusive(|byte| *byte == b'\n');
@@ -72,9 +73,7 @@ impl EventHistory {
         Ok(Self {
             lines: events.into_iter().map(|(_, line)| line).collect(),
             is_all: until.is_some_and(|until| until <= now),
-            rest: ask(call
-                .query
-                .encode_with_param("since", &format_timestamp(now.saturating_add(1)))),
+            rest: target_with("since", now.saturating_add(1)),
             sent,
         })
     }
@@ -92,7 +91,7 @@ async fn fetch_past_swarm_events(
         ..filters.to_watch_request()
     };
     let mut past = Vec::new();
-    if let Ok(mut events) = call.router.client().watch_events(request).await {
+    if let Ok(mut events) = call.client().watch_events(request).await {
         while let Ok(Some(event)) = events.message().await {
             past.push(event);
         }

@@ -19,22 +19,21 @@ use tonic::Streaming;
 use super::error::ApiError;
 use super::event_history::{EventHistory, SentEvents};
 use super::local_network::NetworkEventTranslator;
-use super::response::{self, ApiResponse, ApiResult};
+use super::response::{self, ApiResponse, ApiResult, forward_response};
 use super::router::ApiCall;
-use super::system::forward_response;
 use crate::json;
 
 /// Maximum queued swarm events for a slow client.
-const WAITING_MAX: usize = 16;
+const QUEUED_MAX: usize = 16;
 /// Retry interval while the swarm's events cannot be watched, because this host may be about to
 /// become a manager.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for this host's manager to respond.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of an engine event, bytes; a longer one is dropped.
 const EVENT_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of an error response of the engine, bytes.
-const REFUSAL_BYTES_MAX: usize = 64 << 10;
+const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Answers `GET /events`: streams the events since a given time, then new ones, forever or until a
 /// given time.
@@ -56,7 +55,7 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
         }),
         Ok(response) => {
             let (parts, body) = response.into_parts();
-            let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+            let body = Limited::new(body, ERROR_BYTES_MAX).collect().await;
             let body = body.map(|whole| whole.to_bytes()).unwrap_or_default();
             return Ok(forward_response(Response::from_parts(parts, body)));
         }
@@ -66,7 +65,7 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
             _ => return Err(error.into()),
         },
     };
-    let (out, swarm) = mpsc::channel(WAITING_MAX);
+    let (out, swarm) = mpsc::channel(QUEUED_MAX);
     tokio::spawn(async move {
         tokio::select! {
             () = out.closed() => {}
@@ -114,7 +113,7 @@ async fn next_engine_events(engine: Option<&mut LineReader>) -> Option<Bytes> {
     }
 }
 
-/// Forwards the swarm's events except those in `told`; resubscribes when the watch breaks.
+/// Forwards the swarm's events except those in `sent`; resubscribes when the watch breaks.
 async fn forward_swarm_events(
     client: &Client,
     filters: &EventFilters,
@@ -133,14 +132,15 @@ async fn forward_swarm_events(
                 }
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         watched = watch_swarm(client, filters).await;
     }
 }
 
 async fn watch_swarm(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
     let watched = client.watch_events(filters.to_watch_request());
-    tokio::time::timeout(ASK_TIMEOUT, watched).await.ok()?.ok()
+    let watched = tokio::time::timeout(WATCH_TIMEOUT, watched).await;
+    watched.ok()?.ok()
 }
 
 /// Client's filters for the swarm's events: the values of each key.
@@ -181,11 +181,7 @@ impl EventFilters {
     /// Whether the event passes all filters: keys are AND-ed, the values of one key OR-ed.
     fn matches_event(&self, event: &Event) -> bool {
         let mut keys = self.0.iter();
-        keys.all(|(key, values)| {
-            values
-                .iter()
-                .any(|value| event_matches_filter(event, key, value))
-        })
+        keys.all(|(key, values)| values.iter().any(|v| event_matches_filter(event, key, v)))
     }
 }
 

@@ -95,11 +95,8 @@ impl ExecRegistry {
     fn add(&self, task_id: &str, exec: ExecCommand) -> Result<String, ApiError> {
         let mut instances = self.0.lock();
         if instances.by_id.len() >= COMMANDS_MAX {
-            let idle = instances
-                .by_id
-                .iter()
-                .filter(|(_, command)| command.is_idle());
-            let oldest = idle.min_by_key(|(_, command)| command.serial);
+            let idle = instances.by_id.iter().filter(|(_, exec)| exec.is_idle());
+            let oldest = idle.min_by_key(|(_, exec)| exec.serial);
             let Some(oldest) = oldest.map(|(id, _)| id.clone()) else {
                 return Err(ApiError::new(
                     StatusCode::TOO_MANY_REQUESTS,
@@ -140,15 +137,15 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
         text.parse::<u32>().map_err(bad)
     };
     let (rows, columns) = (side("h")?, side("w")?);
-    let speaker = match &*command.state.lock() {
-        ExecState::Running(speaker) => speaker.clone(),
+    let sender = match &*command.state.lock() {
+        ExecState::Running(sender) => sender.clone(),
         ExecState::Created | ExecState::Starting | ExecState::Ended(_) => {
             let message = format!("exec command {id} is not running");
             return Err(ApiError::new(StatusCode::CONFLICT, message));
         }
     };
     let size = TerminalSize { rows, columns };
-    speaker.resize_terminal(size).await?;
+    sender.resize_terminal(size).await?;
     Ok(empty_response(StatusCode::OK))
 }
 
@@ -206,10 +203,10 @@ pub(super) async fn start(
     let mut exec = command.exec.clone();
     exec.size = wanted.console_size.map(terminal_size).or(exec.size);
     let opened = open_task_stream(call, &command.task_id, What::Exec(exec)).await;
-    let line = opened.inspect_err(|_| *command.state.lock() = ExecState::Created)?;
-    *command.state.lock() = ExecState::Running(line.to.clone());
+    let container = opened.inspect_err(|_| *command.state.lock() = ExecState::Created)?;
+    *command.state.lock() = ExecState::Running(container.to.clone());
     let ended = move |code| *command.state.lock() = ExecState::Ended(code);
-    let stream = AttachedStream::new(line, ended);
+    let stream = AttachedStream::new(container, ended);
     if wanted.detach {
         stream.discard_output();
         return Ok(empty_response(StatusCode::OK));
@@ -222,8 +219,8 @@ pub(super) async fn attach(call: &ApiCall<'_>, upgrade: Option<OnUpgrade>) -> Ap
     let task = call.client().task(call.path_param()).await?;
     let stdin = call.query.is_flag_set("stdin");
     let attach = What::Attach(AttachStreams { stdin });
-    let line = open_task_stream(call, task.id(), attach).await?;
-    let stream = AttachedStream::new(line, |_| {}).stop_on_disconnect();
+    let container = open_task_stream(call, task.id(), attach).await?;
+    let stream = AttachedStream::new(container, |_| {}).stop_on_disconnect();
     Ok(into_response(stream, call.version, upgrade))
 }
 
@@ -232,19 +229,12 @@ async fn open_task_stream(
     task_id: &str,
     what: What,
 ) -> Result<ContainerStream, ApiError> {
-    match call
-        .router
-        .client()
-        .open_container_stream(task_id, what)
-        .await
-    {
-        Ok(line) => Ok(line),
+    let opened = call.client().open_container_stream(task_id, what).await;
+    opened.map_err(|error| match error.code() {
         // Docker's status for a container that does not run.
-        Err(error) if error.code() == Code::Precondition => {
-            Err(ApiError::new(StatusCode::CONFLICT, error.message))
-        }
-        Err(error) => Err(error.into()),
-    }
+        Code::Precondition => ApiError::new(StatusCode::CONFLICT, error.message),
+        _ => error.into(),
+    })
 }
 
 /// Returns an exec instance in Docker's inspect format.

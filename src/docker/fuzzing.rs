@@ -26,7 +26,7 @@ pub fn fuzz_request(data: &[u8]) {
     if let Ok(Some(head)) = RequestHead::parse(data) {
         let _ = (
             head.fixed_body_length(),
-            MatchedRoute::find(head.method(), head.path()),
+            MatchedRoute::find(&head.method, head.path()),
         );
         // The engine takes more fields than clients may send, and gets one more than they sent.
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX + 1];
@@ -35,14 +35,14 @@ pub fn fuzz_request(data: &[u8]) {
             relayed.is_ok_and(|status| status.is_complete()),
             "the engine cannot parse the relayed request"
         );
-        let (_, query) = head.target().split_once('?').unwrap_or_default();
+        let (_, query) = head.target.split_once('?').unwrap_or_default();
         let query = Query::parse(Some(query));
         let _ = (
             query.parse_filters(),
             query.parse_time_ns("since"),
             query.parse_object_version("node"),
         );
-        sent = data.get(head.length()..).unwrap_or_default();
+        sent = data.get(head.length..).unwrap_or_default();
     }
     let _ = body::parse::<NodeSpec>(sent).map(|spec| spec.merge_onto(v1::NodeSpec::default()));
     let _ =

@@ -19,13 +19,15 @@ pub(super) const FIELDS_MAX: usize = 256;
 /// A request line with its header fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RequestHead {
-    method: String,
-    target: String,
+    /// Method, such as `GET`.
+    pub method: String,
+    /// Path and query.
+    pub target: String,
     fields: Vec<(String, Vec<u8>)>,
     /// Whether the request is HTTP/1.1, where connections are kept alive by default.
-    is_kept: bool,
-    /// Size of the head on the wire, bytes.
-    length: usize,
+    is_http11: bool,
+    /// Size of the head on the wire, bytes; the body follows it.
+    pub length: usize,
 }
 
 /// Parser of a head that arrives in pieces. However small these are, it reads no byte more than a
@@ -110,19 +112,9 @@ impl RequestHead {
                 .iter()
                 .map(|field| (field.name.to_owned(), field.value.to_vec()))
                 .collect(),
-            is_kept: request.version == Some(1),
+            is_http11: request.version == Some(1),
             length,
         }))
-    }
-
-    /// Returns the size of the head on the wire, bytes; the body follows it.
-    pub fn length(&self) -> usize {
-        self.length
-    }
-
-    /// Returns the method, such as `GET`.
-    pub fn method(&self) -> &str {
-        &self.method
     }
 
     /// Returns the path, without the query.
@@ -130,14 +122,9 @@ impl RequestHead {
         target_path(&self.target)
     }
 
-    /// Returns the path and the query.
-    pub fn target(&self) -> &str {
-        &self.target
-    }
-
     /// Returns the request with this head and a complete body.
     pub fn to_request(&self, body: Bytes) -> Result<Request<RequestBody>, ApiError> {
-        let mut request = Request::builder().method(self.method()).uri(self.target());
+        let mut request = Request::builder().method(&*self.method).uri(&*self.target);
         for (name, value) in &self.fields {
             request = request.header(name.as_str(), value.as_slice());
         }
@@ -149,9 +136,7 @@ impl RequestHead {
 
     /// Returns the value of `User-Agent`; empty if there is none.
     pub fn user_agent(&self) -> &[u8] {
-        let mut fields = self.fields.iter();
-        let agent = fields.find(|(name, _)| name.eq_ignore_ascii_case("user-agent"));
-        agent.map_or(&[], |(_, value)| value)
+        self.field_values("user-agent").next().unwrap_or_default()
     }
 
     /// Returns the body's length for a plain request: one with a known length, without an upgrade,
@@ -175,16 +160,16 @@ impl RequestHead {
                 return None;
             }
         }
-        self.is_kept.then_some(length.unwrap_or(0))
+        self.is_http11.then_some(length.unwrap_or(0))
     }
 
     /// Serializes the head with `Connection: close`, since the client's next request may be for
     /// Skep. All but hop-by-hop fields stay as received.
     pub fn encode_for_engine(&self) -> Vec<u8> {
-        let (method, target, minor) = (&self.method, &self.target, u8::from(self.is_kept));
+        let (method, target, minor) = (&self.method, &self.target, u8::from(self.is_http11));
         let mut head = format!("{method} {target} HTTP/1.{minor}\r\n").into_bytes();
         for (name, value) in &self.fields {
-            if HOP.iter().any(|hop| name.eq_ignore_ascii_case(hop)) {
+            if HOP_BY_HOP.iter().any(|hop| name.eq_ignore_ascii_case(hop)) {
                 continue;
             }
             head.extend_from_slice(name.as_bytes());
@@ -200,19 +185,20 @@ impl RequestHead {
         head
     }
 
+    fn field_values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+        let fields = self.fields.iter();
+        fields.filter_map(move |(key, value)| key.eq_ignore_ascii_case(name).then_some(&**value))
+    }
+
     fn is_upgrade(&self) -> bool {
-        let connection = self
-            .fields
-            .iter()
-            .filter(|(name, _)| name.eq_ignore_ascii_case("connection"));
-        connection
-            .flat_map(|(_, value)| value.split(|byte| *byte == b','))
+        self.field_values("connection")
+            .flat_map(|value| value.split(|byte| *byte == b','))
             .any(|token| token.trim_ascii().eq_ignore_ascii_case(b"upgrade"))
     }
 }
 
 /// Hop-by-hop header fields.
-const HOP: &[&str] = &["connection", "keep-alive", "proxy-connection"];
+const HOP_BY_HOP: &[&str] = &["connection", "keep-alive", "proxy-connection"];
 
 /// Returns the path of a request target, which may be an absolute URL.
 fn target_path(target: &str) -> &str {
@@ -252,7 +238,7 @@ mod tests {
              Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
         );
         assert_eq!(head.path(), "/v1.41/build");
-        assert_eq!(head.method(), "POST");
+        assert_eq!(head.method, "POST");
     }
 
     #[test]
@@ -297,7 +283,7 @@ mod tests {
             assert_eq!(RequestHead::parse(&whole[..end]), Ok(None), "{end}");
         }
         assert_eq!(
-            RequestHead::parse(whole).unwrap().unwrap().length(),
+            RequestHead::parse(whole).unwrap().unwrap().length,
             whole.len()
         );
         for bad in [

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use hyper::body::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use skep_client::engine::Engine;
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
@@ -13,11 +13,32 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
 
 use super::error::ApiError;
-use super::networks::{parse_json_array, percent_encode};
+use super::query::percent_encode;
+use super::response::parse_engine_json;
 use crate::json::network::OVERLAY;
 
 /// Label of an engine's local network, with the id of the swarm network that it belongs to.
 pub(super) const LABEL: &str = "io.skep.network";
+
+/// Asks the engine for its networks that pass one filter.
+pub(super) async fn list_engine_networks(
+    engine: &Engine,
+    key: &str,
+    value: &str,
+) -> skep_proto::Result<Response<Bytes>> {
+    let filters = json!({ key: [value] }).to_string();
+    let target = format!("/networks?filters={}", percent_encode(&filters));
+    engine.send_without_body(Method::GET, &target).await
+}
+
+/// Asks the engine for one of its networks, by name or id.
+pub(super) async fn inspect_engine_network(
+    engine: &Engine,
+    reference: &str,
+) -> skep_proto::Result<Response<Bytes>> {
+    let target = format!("/networks/{}", percent_encode(reference));
+    engine.send_without_body(Method::GET, &target).await
+}
 
 /// The engine's local network behind a network of the swarm.
 #[derive(Debug, Clone, PartialEq)]
@@ -31,18 +52,15 @@ pub(super) struct LocalNetwork {
 impl LocalNetwork {
     /// Lists the local networks of the swarm.
     pub async fn list(engine: &Engine) -> Result<Vec<Self>, ApiError> {
-        let filters = json!({ "label": [LABEL] }).to_string();
-        let target = format!("/networks?filters={}", percent_encode(&filters));
-        let response = engine.send_without_body(Method::GET, &target).await?;
-        let all = parse_json_array(response.body())?;
+        let response = list_engine_networks(engine, "label", LABEL).await?;
+        let all: Vec<Value> = parse_engine_json(response.body())?;
         Ok(all.iter().filter_map(Self::from_json).collect())
     }
 
     /// Looks up a local network by the engine's or the swarm's name or id for it; `None` if it is
     /// the engine's own or unknown.
     pub async fn find(engine: &Engine, reference: &str) -> Result<Option<Self>, ApiError> {
-        let target = format!("/networks/{}", percent_encode(reference));
-        let response = engine.send_without_body(Method::GET, &target).await?;
+        let response = inspect_engine_network(engine, reference).await?;
         if response.status() == StatusCode::OK {
             let found = serde_json::from_slice(response.body()).unwrap_or_default();
             return Ok(Self::from_json(&found));

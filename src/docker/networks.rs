@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 use skep_client::engine::Engine;
@@ -19,12 +18,13 @@ use skep_proto::v1::{
 
 use super::body::{self, RequestBody};
 use super::error::ApiError;
-use super::local_network::{LABEL, LocalNetwork};
-use super::query::encode_filters;
-use super::response::{ApiResult, empty_response, json_response};
+use super::local_network::{LABEL, LocalNetwork, inspect_engine_network, list_engine_networks};
+use super::query::{encode_filters, percent_encode};
+use super::response::{
+    ApiResult, empty_response, forward_response, json_response, parse_engine_json,
+};
 use super::router::ApiCall;
-use super::system::forward_response;
-use crate::json::network;
+use crate::json::{network, to_json_value};
 
 /// Length of an engine's network id, hex digits; ids of the swarm are shorter.
 const ENGINE_ID_LEN: usize = 64;
@@ -50,24 +50,15 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
         return Ok(forward_response(response));
     }
     let networks = list_swarm_networks(call, call.query.parse_filters()?).await?;
-    let mut shown: Vec<Value> = parse_json_array(response.body())?;
+    let mut shown: Vec<Value> = parse_engine_json(response.body())?;
     shown.retain(|network| {
         let labels = network.get("Labels");
         labels.and_then(|labels| labels.get(LABEL)).is_none()
     });
     for network in &networks {
-        shown.push(crate::json::to_json_value(&network::Network::from(
-            network,
-        ))?);
+        shown.push(to_json_value(&network::Network::from(network))?);
     }
     json_response(StatusCode::OK, &shown)
-}
-
-pub(super) fn parse_json_array(body: &[u8]) -> Result<Vec<Value>, ApiError> {
-    serde_json::from_slice(body).map_err(|e| {
-        let message = format!("this host's Docker Engine returned an invalid JSON list: {e}");
-        ApiError::new(StatusCode::BAD_GATEWAY, message)
-    })
 }
 
 /// Resolves `reference` to a network of the swarm; `None` if the engine has to answer. An id prefix
@@ -80,8 +71,7 @@ async fn resolve_swarm_network(
     if !info.manager || call.query.get("scope") == "local" {
         return Ok(None);
     }
-    let client = call.client();
-    let found = match client.network(reference).await {
+    let found = match call.client().network(reference).await {
         Ok(found) => found,
         Err(error) if [Code::NotFound, Code::Ambiguous].contains(&error.code()) => {
             return Ok(None);
@@ -91,13 +81,8 @@ async fn resolve_swarm_network(
     if found.id() == reference || found.name().eq_ignore_ascii_case(reference) {
         return Ok(Some(found));
     }
-    let target = format!("/networks/{}", percent_encode(reference));
-    let response = call.send_to_engine(Method::GET, &target).await?;
+    let response = inspect_engine_network(call.router.engine(), reference).await?;
     Ok((response.status() == StatusCode::NOT_FOUND).then_some(found))
-}
-
-pub(super) fn percent_encode(text: &str) -> String {
-    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
 /// Replaces ids of the engine's predefined networks in a service spec by their names, because only
@@ -111,10 +96,8 @@ pub(super) async fn resolve_predefined_network_names(
     if !attachments.iter().any(|a| is_engine_network_id(&a.network)) {
         return Ok(());
     }
-    let filters = json!({ "type": ["builtin"] }).to_string();
-    let target = format!("/networks?filters={}", percent_encode(&filters));
-    let response = engine.send_without_body(Method::GET, &target).await?;
-    let known = parse_json_array(response.body()).unwrap_or_default();
+    let response = list_engine_networks(engine, "type", "builtin").await?;
+    let known: Vec<Value> = parse_engine_json(response.body()).unwrap_or_default();
     let names = known.iter().filter_map(|network| {
         let name = network.get("Name")?.as_str()?;
         let is_own = OF_THE_ENGINE.contains(&name);
@@ -164,7 +147,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         let nodes = call.client().nodes(Vec::new()).await?;
         shown = shown.with_services_and_peers(&services, &tasks, &nodes);
     }
-    let mut shown = crate::json::to_json_value(&shown)?;
+    let mut shown = to_json_value(&shown)?;
     if let Some(containers) = fetch_attached_containers(call, network.id()).await?
         && let Value::Object(fields) = &mut shown
     {
@@ -183,18 +166,12 @@ async fn fetch_attached_containers(
     id: &str,
 ) -> Result<Option<Value>, ApiError> {
     let engine = call.router.engine();
-    let filters = json!({ "label": [format!("{LABEL}={id}")] }).to_string();
-    let target = format!("/networks?filters={}", percent_encode(&filters));
-    let response = engine.send_without_body(Method::GET, &target).await?;
-    let found = parse_json_array(response.body()).unwrap_or_default();
-    let Some(here) = found
-        .first()
-        .and_then(|network| network.get("Id")?.as_str())
-    else {
+    let response = list_engine_networks(engine, "label", &format!("{LABEL}={id}")).await?;
+    let found: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let Some(local_id) = found.pointer("/0/Id").and_then(Value::as_str) else {
         return Ok(None);
     };
-    let target = format!("/networks/{}", percent_encode(here));
-    let response = engine.send_without_body(Method::GET, &target).await?;
+    let response = inspect_engine_network(engine, local_id).await?;
     let local: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let containers = local.get("Containers").cloned();
     Ok(containers.filter(|all| all.as_object().is_some_and(|all| !all.is_empty())))
@@ -205,11 +182,9 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let bytes = body::read_to_end(sent).await?;
     let wanted: network::NetworkSpec = body::parse(&bytes)?;
     if !wanted.is_swarm_scoped() {
-        let bytes = Bytes::from(bytes);
         let engine = call.router.engine();
-        return Ok(forward_response(
-            engine.send_json(Method::POST, &call.target, bytes).await?,
-        ));
+        let response = engine.send_json(Method::POST, &call.target, bytes.into());
+        return Ok(forward_response(response.await?));
     }
     let spec = NetworkSpec::try_from(wanted)?;
     let verb = CreateNetwork { spec: Some(spec) };
@@ -243,11 +218,8 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
         return Ok(forward_response(response));
     }
     let response: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    let mut deleted = response
-        .get("NetworksDeleted")
-        .and_then(Value::as_array)
-        .cloned()
-        .unwrap_or_default();
+    let deleted = response.get("NetworksDeleted").and_then(Value::as_array);
+    let mut deleted = deleted.cloned().unwrap_or_default();
     let info = call.router.daemon_info().await?;
     if info.manager && info.state() == SwarmState::Active {
         let verb = PruneNetworks {

@@ -127,6 +127,10 @@ impl Query {
     }
 }
 
+pub(super) fn percent_encode(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
 /// Returns the value of the parameter `filters` for these terms.
 pub(super) fn encode_filters(terms: &[FilterTerm]) -> String {
     let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -1,9 +1,12 @@
 //! HTTP responses in the Docker Engine's format.
 
 use hyper::body::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderValue, TRANSFER_ENCODING,
+};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 pub(crate) use skep_client::body::{Body, full_body, streaming_body};
 
 use super::error::ApiError;
@@ -32,6 +35,23 @@ pub(super) fn empty_response(status: StatusCode) -> ApiResponse {
     let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = status;
     response
+}
+
+/// Passes on the engine's response without its connection-specific headers.
+pub(super) fn forward_response(response: Response<Bytes>) -> ApiResponse {
+    let mut response = response.map(full_body);
+    for name in [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, DATE] {
+        response.headers_mut().remove(name);
+    }
+    response
+}
+
+/// Parses the body of the engine's response.
+pub(super) fn parse_engine_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(body).map_err(|e| {
+        let message = format!("this host's Docker Engine returned unexpected JSON: {e}");
+        ApiError::new(StatusCode::BAD_GATEWAY, message)
+    })
 }
 
 /// Returns the error response `{"message": …}`.

@@ -18,11 +18,11 @@ use super::wire::SerializedResponse;
 /// Maximum size of the cache, bytes; when it is full, all entries are evicted.
 const BYTES_MAX: usize = 8 << 20;
 /// Time without a read of a cached response after which the cache is cleared.
-const IDLE: Duration = Duration::from_secs(10);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum clients that wait for one quorum check.
-const ASKING_MAX: usize = 4_096;
+const WAITERS_MAX: usize = 4_096;
 /// Longest wait for other reads to share one quorum check.
-const GATHER: Duration = Duration::from_millis(1);
+const BATCH_WAIT: Duration = Duration::from_millis(1);
 
 /// Channel on which a read receives the marker of the newest state.
 type StateVersionSender = oneshot::Sender<Result<StateMark>>;
@@ -51,21 +51,14 @@ struct CacheEntries {
 }
 
 impl ResponseCache {
-    /// Creates an empty response cache. `newest` asks the managers for the newest state's mark.
-    pub fn new<F, M>(newest: M) -> Self
+    /// Creates an empty cache, which is cleared when no cached response is read for the time `idle`.
+    /// `newest` asks the managers for the newest state's mark.
+    pub fn new<F, M>(idle: Duration, newest: M) -> Self
     where
         F: Future<Output = Result<StateMark>> + Send + 'static,
         M: FnMut() -> F + Send + 'static,
     {
-        Self::with_idle_time(IDLE, newest)
-    }
-
-    fn with_idle_time<F, M>(idle: Duration, newest: M) -> Self
-    where
-        F: Future<Output = Result<StateMark>> + Send + 'static,
-        M: FnMut() -> F + Send + 'static,
-    {
-        let (requests, received) = mpsc::channel(ASKING_MAX);
+        let (requests, received) = mpsc::channel(WAITERS_MAX);
         let shared = Arc::new(CacheState::default());
         tokio::spawn(run_quorum_checks(shared.clone(), idle, newest, received));
         Self { shared, requests }
@@ -153,7 +146,7 @@ async fn run_quorum_checks<F, M>(
     loop {
         let is_empty = shared.entries.lock().by_target.is_empty();
         tokio::select! {
-            waiting = received.recv_many(&mut round, ASKING_MAX) => if waiting == 0 { return },
+            waiting = received.recv_many(&mut round, WAITERS_MAX) => if waiting == 0 { return },
             () = shared.first.notified(), if is_empty => continue,
             () = tokio::time::sleep(idle), if !is_empty => {
                 shared.entries.lock().clear();
@@ -183,12 +176,12 @@ async fn wait_for_full_batch(
 ) {
     let others = async {
         while round.len() < expected {
-            if received.recv_many(round, ASKING_MAX).await == 0 {
+            if received.recv_many(round, WAITERS_MAX).await == 0 {
                 return;
             }
         }
     };
-    let _ = tokio::time::timeout(GATHER, others).await;
+    let _ = tokio::time::timeout(BATCH_WAIT, others).await;
 }
 
 #[cfg(test)]
@@ -208,7 +201,7 @@ mod tests {
     impl Swarm {
         fn cache(self: &Arc<Self>, idle: Duration) -> ResponseCache {
             let swarm = self.clone();
-            ResponseCache::with_idle_time(idle, move || {
+            ResponseCache::new(idle, move || {
                 let version = swarm.version.load(Ordering::SeqCst);
                 async move {
                     Ok(StateMark {
@@ -235,7 +228,7 @@ mod tests {
     #[tokio::test]
     async fn response_is_cached_until_state_changes() {
         let swarm = Arc::new(Swarm::default());
-        let cache = swarm.cache(IDLE);
+        let cache = swarm.cache(IDLE_TIMEOUT);
         let says = |said: SerializedResponse, text: &str| {
             let body = String::from_utf8(said.body().to_vec()).unwrap();
             assert_eq!(body.trim_end(), format!("{text:?}"));
@@ -258,7 +251,7 @@ mod tests {
 
     #[tokio::test]
     async fn batch_waits_briefly_for_recent_callers() {
-        let (requests, mut received) = mpsc::channel(ASKING_MAX);
+        let (requests, mut received) = mpsc::channel(WAITERS_MAX);
         let mut round = vec![oneshot::channel().0];
         for _ in 0..3 {
             requests.send(oneshot::channel().0).await.unwrap();
@@ -292,7 +285,7 @@ mod tests {
     #[tokio::test]
     async fn cache_stays_within_its_capacity() {
         let swarm = Arc::new(Swarm::default());
-        let cache = swarm.cache(IDLE);
+        let cache = swarm.cache(IDLE_TIMEOUT);
         let long = "x".repeat(BYTES_MAX / 8);
         for n in 0..20 {
             swarm.read(&cache, &format!("{n}{long}")).await;

@@ -25,7 +25,7 @@ use super::exec::ExecRegistry;
 use super::head::RequestHead;
 use super::query::Query;
 use super::response::{ApiResponse, ApiResult, finalise_response};
-use super::response_cache::ResponseCache;
+use super::response_cache::{IDLE_TIMEOUT, ResponseCache};
 use super::routes::{ANY, ROUTES, ReplyMode, Route};
 use super::version::{NEWEST, Version};
 use super::wire::SerializedResponse;
@@ -38,7 +38,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const READS_MAX: usize = 4;
 
 /// Interval at which an open connection of a context is authorized again.
-const AGAIN: Duration = Duration::from_secs(1);
+const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Docker's API on top of this host's engine and its daemon, for one client.
 pub struct Router {
@@ -79,13 +79,10 @@ impl MatchedRoute {
         let (version, path) = split_api_version(path);
         // The first segment decides whether the request is Skep's. Like the engine, Skep does not
         // decode it.
-        let (first, rest) = path
-            .split_once('/')
-            .map_or((path, None), |(f, r)| (f, Some(r)));
-        let rest = rest
-            .into_iter()
-            .flat_map(|rest| rest.split('/').map(decode_segment));
-        let segments: Vec<Cow<'_, str>> = [Cow::from(first)].into_iter().chain(rest).collect();
+        let mut parts = path.split('/');
+        let first = parts.next().unwrap_or_default();
+        let mut segments = vec![Cow::from(first)];
+        segments.extend(parts.map(decode_segment));
         // The engine may know API versions that Skep does not, and has the containers.
         let is_known = version.is_none_or(|version| Version::parse_supported(version).is_ok());
         if !is_known && method == "GET" && first == "containers" {
@@ -160,7 +157,7 @@ impl Router {
                 daemon,
                 own: client,
                 commands: ExecRegistry::default(),
-                cache: ResponseCache::new(newest_mark),
+                cache: ResponseCache::new(IDLE_TIMEOUT, newest_mark),
                 reads: KeyedSemaphores::new(READS_MAX),
                 other_api,
             }),
@@ -204,7 +201,7 @@ impl Router {
             std::future::pending::<()>().await;
         }
         loop {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(REAUTHORIZE_INTERVAL).await;
             if let Err(error) = self.check_access().await
                 && error.code() == Code::Permission
             {
@@ -213,8 +210,8 @@ impl Router {
         }
     }
 
-    /// Waits for the turn of a context's read, which lasts until the client has taken the answer. Other
-    /// requests and clients need none.
+    /// Waits for the permit for a context's read, which is held until the client has received the
+    /// response. Other requests and clients need none.
     pub(super) async fn acquire_read_permit(
         &self,
         matched: &MatchedRoute,
@@ -223,14 +220,10 @@ impl Router {
         let Some(Caller::Certified(peer, _)) = caller.filter(|_| matched.is_read()) else {
             return Ok(None);
         };
-        let turn = self
-            .shared
-            .reads
-            .semaphore_for(peer.node_id.clone())
-            .acquire_owned();
+        let permits = self.shared.reads.semaphore_for(peer.node_id.clone());
         // Boxed, so that the future of an idle connection stays small.
-        let turn = Box::pin(tokio::time::timeout(CALL_TIMEOUT, turn)).await;
-        turn.ok().and_then(Result::ok).map(Some).ok_or_else(|| {
+        let permit = Box::pin(tokio::time::timeout(CALL_TIMEOUT, permits.acquire_owned())).await;
+        permit.ok().and_then(Result::ok).map(Some).ok_or_else(|| {
             let message = format!(
                 "client {} has too many pending or unread responses (limit {READS_MAX})",
                 peer.node_id
@@ -289,17 +282,17 @@ impl Router {
                 Ok(request) => self.handle(matched, request).await,
                 Err(error) => Err(error),
             };
-            SerializedResponse::new(self.finalise_response(result).await, head.method()).await
+            SerializedResponse::new(self.finalise_response(result).await, &head.method).await
         });
         if self.is_context || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
         }
-        let key = self.cache_key(head.target());
+        let key = self.cache_key(&head.target);
         match self.shared.cache.get_or_compute(&key, new).await {
             Ok(response) => response,
             Err(error) => {
                 let response = self.finalise_response(Err(error.into())).await;
-                SerializedResponse::new(response, head.method()).await
+                SerializedResponse::new(response, &head.method).await
             }
         }
     }

@@ -47,26 +47,26 @@ pub(super) struct AttachedStream {
     tty: bool,
     /// Whether to stop when the client disconnects. Otherwise output is read to its end, for the
     /// exit code.
-    leaves: bool,
+    stops_on_disconnect: bool,
     to: ContainerSender,
     from: ContainerReceiver,
     ended: Option<Box<dyn FnOnce(i32) + Send>>,
 }
 
 impl AttachedStream {
-    pub fn new(line: ContainerStream, ended: impl FnOnce(i32) + Send + 'static) -> Self {
+    pub fn new(container: ContainerStream, ended: impl FnOnce(i32) + Send + 'static) -> Self {
         Self {
-            tty: line.names.tty,
-            leaves: false,
-            to: line.to,
-            from: line.from,
+            tty: container.names.tty,
+            stops_on_disconnect: false,
+            to: container.to,
+            from: container.from,
             ended: Some(Box::new(ended)),
         }
     }
 
     /// Stops when the client disconnects, because nobody needs the exit code.
     pub fn stop_on_disconnect(mut self) -> Self {
-        self.leaves = true;
+        self.stops_on_disconnect = true;
         self
     }
 
@@ -104,11 +104,11 @@ impl AttachedStream {
 }
 
 /// Exit code that is reported if the stream broke before the process ended.
-const LOST: i32 = 137;
+const LOST_EXIT_CODE: i32 = 137;
 
 impl Drop for AttachedStream {
     fn drop(&mut self) {
-        self.report_exit(LOST);
+        self.report_exit(LOST_EXIT_CODE);
     }
 }
 
@@ -119,14 +119,14 @@ pub(super) fn into_response(
     upgrade: Option<OnUpgrade>,
 ) -> ApiResponse {
     let kind = content_type(!stream.tty, version);
-    let mut answer = match upgrade {
+    let mut response = match upgrade {
         Some(upgrade) => {
             tokio::spawn(relay_upgraded_connection(stream, upgrade));
-            let mut answer = response::empty_response(StatusCode::SWITCHING_PROTOCOLS);
-            let headers = answer.headers_mut();
+            let mut response = response::empty_response(StatusCode::SWITCHING_PROTOCOLS);
+            let headers = response.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
             headers.insert(UPGRADE, HeaderValue::from_static("tcp"));
-            answer
+            response
         }
         None => {
             let pieces = stream::unfold(stream, |mut stream| async move {
@@ -135,8 +135,8 @@ pub(super) fn into_response(
             Response::new(response::streaming_body(pieces))
         }
     };
-    answer.headers_mut().insert(CONTENT_TYPE, kind);
-    answer
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
 }
 
 /// Copies data in both directions over the upgraded connection.
@@ -155,10 +155,10 @@ async fn relay_upgraded_connection(mut stream: AttachedStream, upgrade: OnUpgrad
         std::future::pending::<Infallible>().await
     };
     let down = async {
-        let mut there = true;
+        let mut is_connected = true;
         while let Some(piece) = stream.next().await {
-            there = there && write.write_all(&piece).await.is_ok();
-            if !there && stream.leaves {
+            is_connected = is_connected && write.write_all(&piece).await.is_ok();
+            if !is_connected && stream.stops_on_disconnect {
                 return;
             }
         }

@@ -1,16 +1,15 @@
 //! `/_ping`, `/version` and `/info`: the engine's responses, extended by the swarm's state.
 
-use hyper::body::Bytes;
-use hyper::header::{CONNECTION, CONTENT_LENGTH, DATE, HeaderValue, TRANSFER_ENCODING};
-use hyper::{Method, Response, StatusCode};
+use hyper::header::HeaderValue;
+use hyper::{Method, StatusCode};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use skep_proto::Result;
 use skep_proto::v1::{InfoResponse, SwarmState};
 
-use super::error::ApiError;
-use super::response::{ApiResponse, ApiResult, error_response, full_body, json_response};
+use super::response::{
+    ApiResult, error_response, forward_response, json_response, parse_engine_json,
+};
 use super::router::ApiCall;
 use super::version::{NEWEST, Version};
 use crate::json;
@@ -28,8 +27,8 @@ pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
     };
     let headers = response.headers_mut();
     headers.insert("swarm", HeaderValue::from_static(swarm));
-    let spoken = headers.get(API_VERSION).and_then(|v| v.to_str().ok());
-    if spoken.and_then(Version::parse).is_some_and(|v| v > NEWEST)
+    let engine = headers.get(API_VERSION).and_then(|v| v.to_str().ok());
+    if engine.and_then(Version::parse).is_some_and(|v| v > NEWEST)
         && let Ok(newest) = HeaderValue::from_str(&NEWEST.to_string())
     {
         headers.insert(API_VERSION, newest);
@@ -43,9 +42,9 @@ pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
-    let mut fields = parse_object(response.body())?;
-    let spoken = fields.get_mut("ApiVersion").and_then(|v| v.as_str());
-    if spoken.and_then(Version::parse).is_none_or(|v| v <= NEWEST) {
+    let mut fields: OrderedFields = parse_engine_json(response.body())?;
+    let engine = fields.get_mut("ApiVersion").and_then(|v| v.as_str());
+    if engine.and_then(Version::parse).is_none_or(|v| v <= NEWEST) {
         return Ok(forward_response(response));
     }
     let newest = Value::String(NEWEST.to_string());
@@ -66,11 +65,11 @@ pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
-    let mut fields = parse_object(response.body())?;
+    let mut fields: OrderedFields = parse_engine_json(response.body())?;
     let mut info = call.router.daemon_info().await?;
     let mut cluster = None;
     if info.manager {
-        match call.router.client().cluster().await {
+        match call.client().cluster().await {
             Ok(found) => cluster = Some(found),
             Err(error) => info.error = error.to_string(),
         }
@@ -90,24 +89,6 @@ fn swarm_header_value(info: &InfoResponse) -> &'static str {
         SwarmState::Active if info.manager => "active/manager",
         SwarmState::Active => "active/worker",
     }
-}
-
-/// Passes on the engine's response without its connection-specific headers.
-pub(super) fn forward_response(response: Response<Bytes>) -> ApiResponse {
-    let mut response = response.map(full_body);
-    for name in [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, DATE] {
-        response.headers_mut().remove(name);
-    }
-    response
-}
-
-fn parse_object(body: &[u8]) -> Result<OrderedFields, ApiError> {
-    serde_json::from_slice(body).map_err(|e| {
-        ApiError::new(
-            StatusCode::BAD_GATEWAY,
-            format!("this host's Docker Engine returned an invalid JSON object: {e}"),
-        )
-    })
 }
 
 /// JSON object that keeps the order of its fields.
@@ -163,15 +144,19 @@ mod tests {
 
     #[test]
     fn replacing_one_field_keeps_the_others_in_place() {
-        let mut fields =
-            parse_object(br#"{"ID":"x","Swarm":{"NodeID":""},"NCPU":2,"A":null}"#).unwrap();
+        let mut fields = parse_engine_json::<OrderedFields>(
+            br#"{"ID":"x","Swarm":{"NodeID":""},"NCPU":2,"A":null}"#,
+        )
+        .unwrap();
         fields.set("Swarm", Value::Bool(true));
         assert_eq!(
             serde_json::to_string(&fields).unwrap(),
             r#"{"ID":"x","Swarm":true,"NCPU":2,"A":null}"#
         );
         assert_eq!(
-            parse_object(b"[]").unwrap_err().status,
+            parse_engine_json::<OrderedFields>(b"[]")
+                .unwrap_err()
+                .status,
             StatusCode::BAD_GATEWAY
         );
     }

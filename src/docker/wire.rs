@@ -16,13 +16,13 @@ use super::listener::ClientStream;
 use super::response::ApiResponse;
 
 /// Timeout for the next chunk of a request, and for the client to take more of a response.
-pub(super) const PIECE_TIMEOUT: Duration = Duration::from_mins(1);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum body size that is sent in one write with its head, bytes.
 const JOINED_BYTES_MAX: usize = 32 << 10;
 
 /// Waits for one chunk of a transfer, with a timeout.
 pub(super) async fn with_timeout<T>(piece: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(PIECE_TIMEOUT, piece).await?
+    tokio::time::timeout(CHUNK_TIMEOUT, piece).await?
 }
 
 /// Serialized response without its `Date` header.

@@ -28,24 +28,25 @@ async fn submit_write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, A
     Ok(call.client().write_and_bump_version(verb).await?)
 }
 
-/// Converts a client's spec, so that the client reads it back as it wrote it. `base` supplies the
-/// fields that Docker's API lacks.
-fn convert_spec(
+/// Converts a client's spec, so that the client reads it back as it wrote it, and adds the request's
+/// registry credentials. `base` supplies the fields that Docker's API lacks.
+async fn convert_spec(
+    call: &ApiCall<'_>,
     wanted: crate::json::ServiceSpec,
     base: ServiceSpec,
 ) -> Result<ServiceSpec, ApiError> {
-    let form = RoundTripHints::new(&wanted);
+    let hints = RoundTripHints::new(&wanted);
     let mut spec = wanted.merge_onto(base)?;
-    form.store_in_spec(&mut spec);
+    hints.store_in_spec(&mut spec);
+    networks::resolve_predefined_network_names(call.router.engine(), &mut spec).await?;
+    set_registry_auth(&mut spec, &call.headers)?;
     Ok(spec)
 }
 
 /// Answers `POST /services/create`.
 pub(super) async fn create_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
-    let mut spec = convert_spec(wanted, ServiceSpec::default())?;
-    networks::resolve_predefined_network_names(call.router.engine(), &mut spec).await?;
-    set_registry_auth(&mut spec, &call.headers)?;
+    let mut spec = convert_spec(call, wanted, ServiceSpec::default()).await?;
     let unpinned = pin_digest(call, &mut spec, None).await;
     let verb = CreateService { spec: Some(spec) };
     let mut done = submit_write(call, Verb::CreateService(verb)).await?;
@@ -76,9 +77,7 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
     // object version differs and the update is refused.
     let old = service.spec.unwrap_or_default();
     let before = old.task.clone();
-    let mut spec = convert_spec(wanted, old)?;
-    networks::resolve_predefined_network_names(call.router.engine(), &mut spec).await?;
-    set_registry_auth(&mut spec, &call.headers)?;
+    let mut spec = convert_spec(call, wanted, old).await?;
     match call.query.get("registryAuthFrom") {
         "" | "spec" => {}
         // A rollback restores the credentials with the rest of the spec.
