@@ -82,14 +82,10 @@ pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
             canonicalize(&rewrite(node, place)?, shape, place)?
         }
         ValueSchema::Whole(shape) => canonicalize(node, shape, place)?,
-        ValueSchema::Either(a, b) => {
-            let shape = if matches_schema(a, node) { a } else { b };
-            canonicalize(node, shape, place)?
-        }
+        ValueSchema::Either(_, shape) if node.is_collection() => canonicalize(node, shape, place)?,
+        ValueSchema::Either(scalar, _) => canonicalize(node, scalar, place)?,
         _ if node.is_null() => node.clone(),
-        ValueSchema::Keys(_) => {
-            Node::new(Value::Map(normalize_keys(node, shape, place)?), &node.at)
-        }
+        ValueSchema::Keys(_) => normalize_keys(node, shape, place)?,
         ValueSchema::Names(shape) => normalize_named_entries(node, shape, place)?,
         ValueSchema::NamesOrList(shape) => match node.as_seq() {
             None => normalize_named_entries(node, shape, place)?,
@@ -111,29 +107,11 @@ pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
         },
         ValueSchema::Pairs | ValueSchema::Options => normalize_pairs(node, place)?,
         ValueSchema::Command => normalize_command(node, place)?,
-        ValueSchema::Short(..) => node.clone(),
-        scalar => self::normalize_scalar(node, scalar, place)?,
+        scalar => normalize_scalar(node, scalar, place)?,
     };
     long.over = node.over;
     long.at = node.at.clone();
     Ok(long)
-}
-
-fn matches_schema(shape: &ValueSchema, node: &Node) -> bool {
-    match (&node.value, shape) {
-        (Value::Map(_), shape) => matches!(
-            shape,
-            ValueSchema::Keys(_)
-                | ValueSchema::Names(_)
-                | ValueSchema::Pairs
-                | ValueSchema::Options
-        ),
-        (Value::Seq(_), shape) => matches!(shape, ValueSchema::List(..)),
-        (_, shape) => !matches!(
-            shape,
-            ValueSchema::Keys(_) | ValueSchema::Names(_) | ValueSchema::List(..)
-        ),
-    }
 }
 
 /// Returns the error for a value of another kind than `wanted`.
@@ -158,7 +136,7 @@ pub(crate) fn expect_scalar<'a>(
         .ok_or_else(|| type_mismatch_error(node, wanted, place))
 }
 
-fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Map> {
+fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Node> {
     let entries = node
         .as_map()
         .ok_or_else(|| type_mismatch_error(node, "a mapping", place))?;
@@ -179,7 +157,7 @@ fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -
         };
         long.insert(key.clone(), value);
     }
-    Ok(long)
+    Ok(Node::new(Value::Map(long), &node.at))
 }
 
 fn normalize_named_entries(
@@ -224,16 +202,11 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Map(entries) => {
             for (key, entry) in entries {
-                let value = if entry.is_null() {
-                    Value::Null
-                } else {
+                let mut value = entry.clone();
+                if !entry.is_null() {
                     let text = expect_scalar(entry, "a string or number", &place.at_key(key))?;
-                    Value::Text(text.to_owned())
-                };
-                let value = Node {
-                    value,
-                    ..entry.clone()
-                };
+                    value.value = Value::Text(text.to_owned());
+                }
                 long.insert(key.clone(), value);
             }
         }

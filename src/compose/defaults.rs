@@ -9,11 +9,8 @@ pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
     for service in tree.values_mut("services") {
         let at = service.at.clone();
         if let Some(build) = service.get_map_mut("build") {
-            set_default(
-                build,
-                "context",
-                Node::new_string(root.absolute_path("."), &at),
-            );
+            let context = Node::new_string(root.absolute_path("."), &at);
+            set_default(build, "context", context);
         }
         for dependency in service.values_mut("depends_on") {
             let at = dependency.at.clone();

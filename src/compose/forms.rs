@@ -6,8 +6,8 @@ use skep_proto::suggest;
 use skep_proto::v1::PortConfig;
 
 use super::canonical::{ValuePosition, expect_scalar, type_mismatch_error};
-use super::tree::{Map, MergeMode, Node, Value};
-use crate::parse;
+use super::tree::{Map, MergeMode, Node, SourceLocation, Value};
+use crate::parse::{self, ParseResult};
 
 /// Options that may follow a mount's target.
 const MOUNT_WORDS: &[&str] = &[
@@ -30,6 +30,13 @@ pub fn wrap_in_mapping(node: &Node, key: &str) -> Result<Node> {
         Some(text) => Node::new_mapping([(key, Some(Node::new_string(text, &node.at)))], &node.at),
         None => node.clone(),
     })
+}
+
+/// Returns a mapping of the entries that are not empty. The schema converts them to their types.
+fn string_mapping(entries: &[(&str, &str)], at: &SourceLocation) -> Node {
+    let entries = entries.iter().filter(|(_, text)| !text.is_empty());
+    let entries = entries.map(|&(key, text)| (key.to_owned(), Node::new_string(text, at)));
+    Node::new(Value::Map(entries.collect()), at)
 }
 
 /// Drops empty strings, which unset variables leave behind.
@@ -63,30 +70,16 @@ pub fn normalize_file_mode(node: &Node, place: &ValuePosition<'_>) -> Result<Nod
 
 /// Expands the list `[db]` to a mapping in which `db` has the condition `service_started`.
 pub fn expand_depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    // A mapping's defaults are filled in after merging, so that they override nothing.
+    if node.as_map().is_some() {
+        return Ok(node.clone());
+    }
+    let mismatch = || type_mismatch_error(node, "a list or mapping of services", place);
     let mut long = Map::new();
-    match &node.value {
-        Value::Seq(items) => {
-            for item in items {
-                let name = expect_scalar(item, "a service name", place)?;
-                let entry = [
-                    (
-                        "condition",
-                        Some(Node::new_string("service_started", &item.at)),
-                    ),
-                    ("required", Some(Node::from_plain_scalar(true, &item.at))),
-                ];
-                long.insert(name.to_owned(), Node::new_mapping(entry, &item.at));
-            }
-        }
-        // Its defaults are filled in after merging, so that they override nothing.
-        Value::Map(_) => return Ok(node.clone()),
-        _ => {
-            return Err(type_mismatch_error(
-                node,
-                "a list or mapping of services",
-                place,
-            ));
-        }
+    for item in node.as_seq().ok_or_else(mismatch)? {
+        let name = expect_scalar(item, "a service name", place)?;
+        let entry = [("condition", "service_started"), ("required", "true")];
+        long.insert(name.to_owned(), string_mapping(&entry, &item.at));
     }
     Ok(Node::new(Value::Map(long), &node.at))
 }
@@ -160,65 +153,61 @@ pub fn expand_ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     };
     let mut long = Vec::new();
     for (i, item) in items.iter().enumerate() {
-        let place = place.at_index(i);
-        let text = match (&item.value, item.as_scalar()) {
-            (Value::Map(entries), _) => {
-                let mut entries = entries.clone();
-                for (key, default) in [("protocol", "tcp"), ("mode", "ingress")] {
-                    let text = || Node::new_string(default, &item.at);
-                    entries.entry(key.into()).or_insert_with(text);
-                }
-                if !entries.contains_key("target") {
-                    return Err(place.error(&item.at, "target is missing"));
-                }
-                let published = item.get_text("published").unwrap_or_default();
-                match parse::parse_port_spec(published) {
-                    Ok(range) if published.contains('-') => {
-                        for port in range {
-                            let published =
-                                Node::new_string(port.target_port.to_string(), &item.at);
-                            entries.insert("published".into(), published);
-                            long.push(Node::new(Value::Map(entries.clone()), &item.at));
-                        }
-                    }
-                    _ => long.push(Node::new(Value::Map(entries), &item.at)),
-                }
-                continue;
+        let ports = match (item.as_map(), item.as_scalar()) {
+            (Some(entries), _) => expand_long_port(entries.clone(), &item.at),
+            (_, Some(text)) if place.unfilled && text.contains('$') => {
+                Err("the short port syntax cannot contain uninterpolated variables".into())
             }
-            (_, Some(text)) => text,
-            _ => return Err(place.error(&item.at, "expected a port such as 8080:80")),
+            (_, Some(text)) => expand_short_port(text, &item.at),
+            _ => Err("expected a port such as 8080:80".into()),
         };
-        if place.unfilled && text.contains('$') {
-            return Err(place.error(
-                &item.at,
-                "the short port syntax cannot contain uninterpolated variables",
-            ));
-        }
-        let written = parse::host_address_prefix(text);
-        for port in parse_short_port(text).map_err(|e| place.error(&item.at, e))? {
-            let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
-            let published = (port.published_port > 0)
-                .then(|| Node::new_string(port.published_port.to_string(), &item.at));
-            let word = |word: &str| Some(Node::new_string(word, &item.at));
-            let entries = [
-                (
-                    "target",
-                    Some(Node::from_plain_scalar(port.target_port, &item.at)),
-                ),
-                ("published", published),
-                ("host_ip", address.and_then(word)),
-                ("protocol", word(port.protocol().word())),
-                ("mode", word(port.mode().word())),
-            ];
-            long.push(Node::new_mapping(entries, &item.at));
-        }
+        long.extend(ports.map_err(|e| place.at_index(i).error(&item.at, e))?);
     }
     Ok(Node::new(Value::Seq(long), &node.at))
 }
 
+fn expand_long_port(mut entries: Map, at: &SourceLocation) -> ParseResult<Vec<Node>> {
+    if !entries.contains_key("target") {
+        return Err("target is missing".into());
+    }
+    for (key, default) in [("protocol", "tcp"), ("mode", "ingress")] {
+        let default = Node::new_string(default, at);
+        entries.entry(key.into()).or_insert(default);
+    }
+    let published = entries.get("published").and_then(Node::as_scalar);
+    let range = published.filter(|text| text.contains('-'));
+    let Some(Ok(range)) = range.map(parse::parse_port_spec) else {
+        return Ok(vec![Node::new(Value::Map(entries), at)]);
+    };
+    let ports = range.iter().map(|port| {
+        let published = Node::new_string(port.target_port.to_string(), at);
+        entries.insert("published".into(), published);
+        Node::new(Value::Map(entries.clone()), at)
+    });
+    Ok(ports.collect())
+}
+
+fn expand_short_port(text: &str, at: &SourceLocation) -> ParseResult<Vec<Node>> {
+    let written = parse::host_address_prefix(text);
+    let to_node = |port: &PortConfig| {
+        let target = port.target_port.to_string();
+        let published = (port.published_port > 0).then(|| port.published_port.to_string());
+        let address = Some(written).filter(|address| !address.is_empty());
+        let entries = [
+            ("target", target.as_str()),
+            ("published", published.as_deref().unwrap_or_default()),
+            ("host_ip", address.unwrap_or(port.bind.as_str())),
+            ("protocol", port.protocol().word()),
+            ("mode", port.mode().word()),
+        ];
+        string_mapping(&entries, at)
+    };
+    Ok(parse_short_port(text)?.iter().map(to_node).collect())
+}
+
 /// Parses a port as `--publish` does, and also `0:80`, `80:80/` and `8000-8002:80`, which publishes
 /// every port of the range, as Docker Swarm does.
-fn parse_short_port(text: &str) -> parse::ParseResult<Vec<PortConfig>> {
+fn parse_short_port(text: &str) -> ParseResult<Vec<PortConfig>> {
     let text = text.strip_suffix('/').unwrap_or(text);
     let Some((front, target)) = text.rsplit_once(':').filter(|_| !text.contains('=')) else {
         return parse::parse_port_spec(text);
@@ -266,51 +255,42 @@ pub fn expand_mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         [source, target, words] => (Some(*source), *target, *words),
         _ => return Err(place.error(at, format!("mount {text:?} has too many parts"))),
     };
-    let is_path = |s: &str| s.starts_with(['/', '.', '~']);
-    let is_bind = source.is_some_and(is_path);
-    let source = source.map(|s| {
-        if is_bind {
-            place.absolute_path(s)
-        } else {
-            s.to_owned()
-        }
-    });
+    let is_bind = source.is_some_and(|source| source.starts_with(['/', '.', '~']));
+    let source = match source {
+        Some(path) if is_bind => Some(place.absolute_path(path)),
+        name => name.map(str::to_owned),
+    };
     if target.is_empty() || source.as_deref() == Some("") {
         return Err(place.error(at, format!("{text:?}: expected SOURCE:TARGET")));
     }
-    let (mut read_only, mut consistency) = (None, None);
-    let (mut bind, mut volume) = (Map::new(), Map::new());
+    let (mut read_only, mut no_copy) = (false, false);
+    let (mut selinux, mut consistency, mut propagation) = ("", "", "");
     for word in words.split(',').filter(|w| !w.is_empty()) {
-        let text = || Node::new_string(word, at);
         match word {
-            "ro" => read_only = Some(Node::from_plain_scalar(true, at)),
-            "rw" => read_only = None,
-            "z" | "Z" => {
-                bind.insert("selinux".into(), text());
-            }
-            "nocopy" => {
-                volume.insert("nocopy".into(), Node::from_plain_scalar(true, at));
-            }
-            "consistent" | "cached" | "delegated" => consistency = Some(text()),
-            word if PROPAGATIONS.contains(&word) => {
-                bind.insert("propagation".into(), text());
-            }
+            "ro" | "rw" => read_only = word == "ro",
+            "z" | "Z" => selinux = word,
+            "nocopy" => no_copy = true,
+            "consistent" | "cached" | "delegated" => consistency = word,
+            word if PROPAGATIONS.contains(&word) => propagation = word,
             word => {
                 let known = [MOUNT_WORDS, PROPAGATIONS].concat();
                 return Err(place.error(at, suggest::unknown_name_message("option", word, &known)));
             }
         }
     }
-    let some = |map: Map| (!map.is_empty()).then(|| Node::new(Value::Map(map), at));
+    let text = |text: &str| (!text.is_empty()).then(|| Node::new_string(text, at));
+    let bind = [("selinux", selinux), ("propagation", propagation)];
+    let volume = [("nocopy", "true")];
+    let has_bind = !selinux.is_empty() || !propagation.is_empty();
     let kind = if is_bind { "bind" } else { "volume" };
     let entries = [
-        ("type", Some(Node::new_string(kind, at))),
-        ("source", source.map(|s| Node::new_string(s, at))),
-        ("target", Some(Node::new_string(target, at))),
-        ("read_only", read_only),
-        ("consistency", consistency),
-        ("bind", some(bind)),
-        ("volume", some(volume)),
+        ("type", text(kind)),
+        ("source", source.as_deref().and_then(text)),
+        ("target", text(target)),
+        ("read_only", read_only.then(|| Node::new_string("true", at))),
+        ("consistency", text(consistency)),
+        ("bind", has_bind.then(|| string_mapping(&bind, at))),
+        ("volume", no_copy.then(|| string_mapping(&volume, at))),
     ];
     Ok(Node::new_mapping(entries, at))
 }
@@ -321,11 +301,10 @@ pub fn expand_device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         return Ok(node.clone());
     };
     let device = parse::parse_device(text).map_err(|e| place.error(&node.at, e))?;
-    let some = |s: String| (!s.is_empty()).then(|| Node::new_string(s, &node.at));
     let entries = [
-        ("source", some(device.source)),
-        ("target", some(device.target)),
-        ("permissions", some(device.permissions)),
+        ("source", device.source.as_str()),
+        ("target", device.target.as_str()),
+        ("permissions", device.permissions.as_str()),
     ];
-    Ok(Node::new_mapping(entries, &node.at))
+    Ok(string_mapping(&entries, &node.at))
 }

@@ -37,12 +37,6 @@ impl Variables<'_> {
         })?;
         Ok(found)
     }
-
-    /// Returns what stands for a variable without a value.
-    fn value_for_unset_variable(&mut self, name: &str) -> String {
-        self.unset.insert(name.to_owned());
-        String::new()
-    }
 }
 
 /// Interpolates every scalar of a compose file's tree.
@@ -97,8 +91,7 @@ fn expand_at_depth(
             if name.is_empty() {
                 out.push('$');
             } else {
-                let found = variables.lookup(name)?;
-                out.push_str(&found.unwrap_or_else(|| variables.value_for_unset_variable(name)));
+                out.push_str(&expand_expression(name, variables, depth)?);
             }
             rest = after;
         }
@@ -126,14 +119,11 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
 }
 
 fn split_variable_name(text: &str) -> (&str, &str) {
-    let is_part = |(at, c): (usize, char)| {
-        c == '_' || c.is_ascii_alphabetic() || (at > 0 && c.is_ascii_digit())
-    };
-    let end = text
-        .char_indices()
-        .find(|at| !is_part(*at))
-        .map_or(text.len(), |(at, _)| at);
-    text.split_at(end)
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return ("", text);
+    }
+    let end = text.find(|c: char| c != '_' && !c.is_ascii_alphanumeric());
+    text.split_at(end.unwrap_or(text.len()))
 }
 
 /// Whether the text is an unescaped password hash, such as `$2y$05$Kq…` or `admin:$apr1$7dk$Hz…`.
@@ -157,18 +147,18 @@ fn expand_expression(
     if name.is_empty() {
         return Err(format!("${{{inside}}}: the variable name is missing"));
     }
-    let (empty_too, operator) = match rest.strip_prefix(':') {
-        Some(rest) => (true, rest),
-        None => (false, rest),
-    };
+    let empty_is_unset = rest.starts_with(':');
+    let operator = rest.strip_prefix(':').unwrap_or(rest);
     let found = variables.lookup(name)?;
-    let found = found.filter(|v| !(empty_too && v.is_empty()));
+    let found = found.filter(|v| !(empty_is_unset && v.is_empty()));
     let mut chars = operator.chars();
     match (chars.next(), found) {
-        (None, found) if !empty_too => {
-            Ok(found.unwrap_or_else(|| variables.value_for_unset_variable(name)))
+        (None, None) if !empty_is_unset => {
+            variables.unset.insert(name.to_owned());
+            Ok(String::new())
         }
-        (Some('-'), Some(found)) | (Some('?'), Some(found)) => Ok(found),
+        (None, Some(found)) if !empty_is_unset => Ok(found),
+        (Some('-' | '?'), Some(found)) => Ok(found),
         // Docker Swarm takes defaults literally, and its stacks have password hashes there.
         (Some('-'), None) if is_password_hash(chars.as_str()) => Ok(chars.as_str().to_owned()),
         (Some('-'), None) => expand_at_depth(chars.as_str(), variables, depth + 1),

@@ -67,11 +67,11 @@ impl ComposeProject {
     /// Prints the tree as YAML. Literal dollar signs are escaped, so that the output loads to the
     /// same tree.
     pub fn to_yaml(&self) -> Result<String> {
-        if self.unfilled {
-            yaml::print(&self.tree)
-        } else {
-            yaml::print(&escape_dollars(&self.tree))
+        let mut tree = self.tree.clone();
+        if !self.unfilled {
+            escape_dollars(&mut tree);
         }
+        yaml::print(&tree)
     }
 }
 
@@ -240,7 +240,7 @@ impl Loader<'_> {
         };
         self.interpolate(name, "name", scope)?;
         let text = name.as_scalar().map(str::to_owned);
-        *name = escape_dollars(name);
+        escape_dollars(name);
         Ok(text)
     }
 
@@ -275,7 +275,8 @@ impl Loader<'_> {
     ) -> Result<()> {
         let includes = tree.get("include").and_then(Node::as_seq);
         for include in includes.map(<[Node]>::to_vec).unwrap_or_default() {
-            let paths: Vec<PathBuf> = include.get_string_list("path").map(PathBuf::from).collect();
+            let list = |key| Vec::from_iter(include.get_string_list(key).map(PathBuf::from));
+            let paths = list("path");
             let Some(first) = paths.first() else {
                 return Err(error_at(&include.at, "include", "path is missing"));
             };
@@ -283,11 +284,7 @@ impl Loader<'_> {
                 Some(folder) => PathBuf::from(folder),
                 None => first.parent().unwrap_or(folder).to_owned(),
             };
-            let env_files: Vec<PathBuf> = include
-                .get_string_list("env_file")
-                .map(PathBuf::from)
-                .collect();
-            let scope = self.load_variables(scope, &env_files, &inner)?;
+            let scope = self.load_variables(scope, &list("env_file"), &inner)?;
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
@@ -379,9 +376,7 @@ impl Loader<'_> {
         scope: &BTreeMap<String, String>,
     ) -> Result<()> {
         let services = tree.get("services").and_then(Node::as_map);
-        let names: Vec<String> = services
-            .map(|s| s.keys().cloned().collect())
-            .unwrap_or_default();
+        let names: Vec<String> = services.into_iter().flat_map(Map::keys).cloned().collect();
         for name in names {
             let service = self.resolve_extends(tree, &name, path, scope, &mut Vec::new())?;
             if let Some(services) = tree.get_map_mut("services") {
@@ -414,10 +409,10 @@ impl Loader<'_> {
         let Some(base) = extends.get_text("service").map(str::to_owned) else {
             return Err(error_at(&extends.at, &place, "service is missing"));
         };
-        let circle = || error_at(&extends.at, &place, "services extend each other in a cycle");
         let id = format!("{}#{name}", path.display());
         if seen.contains(&id) || seen.len() > CHAIN_MAX {
-            return Err(circle());
+            let message = "services extend each other in a cycle";
+            return Err(error_at(&extends.at, &place, message));
         }
         seen.push(id);
         let (other, other_path);
@@ -469,21 +464,12 @@ fn display_path(path: &Path, here: &Path) -> String {
 }
 
 /// Escapes dollar signs, so that they survive interpolation.
-fn escape_dollars(node: &Node) -> Node {
-    let value = match &node.value {
-        Value::Text(text) => Value::Text(text.replace('$', "$$")),
-        Value::Seq(items) => Value::Seq(items.iter().map(escape_dollars).collect()),
-        Value::Map(entries) => {
-            let entries = entries
-                .iter()
-                .map(|(key, entry)| (key.clone(), escape_dollars(entry)));
-            Value::Map(entries.collect())
-        }
-        value => value.clone(),
-    };
-    Node {
-        value,
-        ..node.clone()
+fn escape_dollars(node: &mut Node) {
+    match &mut node.value {
+        Value::Text(text) => *text = text.replace('$', "$$"),
+        Value::Seq(items) => items.iter_mut().for_each(escape_dollars),
+        Value::Map(entries) => entries.values_mut().for_each(escape_dollars),
+        Value::Null | Value::Plain(_) => {}
     }
 }
 

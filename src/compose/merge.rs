@@ -16,26 +16,22 @@ pub fn merge(base: Node, over: Node, shape: &ValueSchema) -> Node {
 }
 
 fn merge_values(base: Node, over: Node, shape: &ValueSchema) -> Node {
-    match (over.over, shape) {
-        (MergeMode::Remove | MergeMode::Replace, _) => return over,
-        (MergeMode::Merge, ValueSchema::Whole(ValueSchema::List(item, Some(identity)))) => {
+    match shape {
+        _ if over.over != MergeMode::Merge => return over,
+        ValueSchema::Whole(ValueSchema::List(item, Some(identity))) => {
             return replace_list(base, over, item, *identity);
         }
         // A null command in the override restores the image's command.
-        (MergeMode::Merge, ValueSchema::Whole(_) | ValueSchema::Command) => return over,
-        (MergeMode::Merge, _) if over.is_null() => return base,
-        (MergeMode::Merge, _) => {}
-    }
-    let inner = match shape {
+        ValueSchema::Whole(_) | ValueSchema::Command => return over,
+        _ if over.is_null() => return base,
         ValueSchema::Short(_, inner) => return merge_values(base, over, inner),
+        // Only nodes of the same kind are merged, so the override's kind selects the shape for both.
         ValueSchema::Either(a, b) => {
-            // Only nodes of the same kind are merged, so the override's kind selects the shape for
-            // both.
-            let is_scalar = over.as_map().is_none() && over.as_seq().is_none();
-            return merge_values(base, over, if is_scalar { a } else { b });
+            let inner = if over.is_collection() { b } else { a };
+            return merge_values(base, over, inner);
         }
-        shape => shape,
-    };
+        _ => {}
+    }
     match (base.value, over.value) {
         (Value::Map(mut entries), Value::Map(new)) => {
             // Discards the old driver's options, because they do not apply to the new one.
@@ -47,8 +43,8 @@ fn merge_values(base: Node, over: Node, shape: &ValueSchema) -> Node {
                 entries.remove("options");
             }
             for (key, entry) in new {
-                let of_key = match inner {
-                    ValueSchema::Keys(_) => inner.schema_for_key(&key).unwrap_or(&ValueSchema::Any),
+                let of_key = match shape {
+                    ValueSchema::Keys(_) => shape.schema_for_key(&key).unwrap_or(&ValueSchema::Any),
                     ValueSchema::Names(shape) | ValueSchema::NamesOrList(shape) => shape,
                     ValueSchema::Pairs => &VALUE,
                     _ => &ValueSchema::Any,
@@ -62,7 +58,7 @@ fn merge_values(base: Node, over: Node, shape: &ValueSchema) -> Node {
             Node::new(Value::Map(entries), &over.at)
         }
         (Value::Seq(mut items), Value::Seq(new)) => {
-            let identity = match inner {
+            let identity = match shape {
                 ValueSchema::List(_, identity) | ValueSchema::OneOrList(_, identity) => *identity,
                 _ => None,
             };
@@ -91,13 +87,13 @@ fn replace_list(base: Node, over: Node, shape: &ValueSchema, identity: MergeKeyF
         return base;
     };
     let old = base.as_seq().unwrap_or_default();
-    let items =
-        new.into_iter().map(
-            |item| match old.iter().find(|old| identity(old) == identity(&item)) {
-                Some(old) => merge_values(old.clone(), item, shape),
-                None => item,
-            },
-        );
+    let items = new.into_iter().map(|item| {
+        let same = old.iter().find(|old| identity(old) == identity(&item));
+        match same {
+            Some(old) => merge_values(old.clone(), item, shape),
+            None => item,
+        }
+    });
     Node::new(Value::Seq(items.collect()), &over.at)
 }
 

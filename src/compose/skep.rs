@@ -105,13 +105,11 @@ pub fn apply_skep_extension(
     full_name: &dyn Fn(&str) -> String,
 ) -> Result<()> {
     if let Some(most) = view.get("max_concurrent").parse_number()? {
-        match &mut spec.mode {
-            Some(Mode::ReplicatedJob(job)) => job.max_concurrent = Some(most),
-            _ => {
-                let place = view.get("max_concurrent");
-                return Err(place.error("requires deploy.mode: replicated-job"));
-            }
-        }
+        let Some(Mode::ReplicatedJob(job)) = &mut spec.mode else {
+            let place = view.get("max_concurrent");
+            return Err(place.error("requires deploy.mode: replicated-job"));
+        };
+        job.max_concurrent = Some(most);
     }
     view.reject_keys(
         &["role", "container"],
@@ -124,9 +122,9 @@ pub fn apply_skep_extension(
         let ports = port.parse_or_default(parse::parse_port_spec)?;
         endpoint.virtual_ports.extend(ports);
     }
-    spec.schedule = read_schedule(&view.get("schedule"))?;
+    spec.schedule = view.get("schedule").convert(read_schedule)?;
     spec.max_unavailable = view.get("max_unavailable").parse_number()?;
-    spec.scaling = read_scaling(&view.get("scale"))?;
+    spec.scaling = view.get("scale").convert(read_scaling)?;
     spec.follow_image_ns = view.get("follow_image").parse_duration()?.unwrap_or(0);
     make_tag_explicit(spec);
     apply_disconnect_policy(spec, view)?;
@@ -138,10 +136,7 @@ pub fn apply_skep_extension(
     apply_placement(task, view, full_name)
 }
 
-fn read_schedule(view: &NodeView<'_>) -> Result<Option<Schedule>> {
-    if !view.is_present() {
-        return Ok(None);
-    }
+fn read_schedule(view: &NodeView<'_>) -> Result<Schedule> {
     let cron = view.get("cron");
     if cron.text().trim().is_empty() {
         return Err(view.error("cron is missing; expected an expression such as \"0 3 * * *\""));
@@ -155,19 +150,16 @@ fn read_schedule(view: &NodeView<'_>) -> Result<Option<Schedule>> {
     };
     schedule.set_concurrency(view.get("concurrency").parse_enum()?.unwrap_or_default());
     schedule.set_missed(view.get("missed").parse_enum()?.unwrap_or_default());
-    Ok(Some(schedule))
+    Ok(schedule)
 }
 
 /// Reads the scheduled backups of a volume, without its name.
-pub fn read_backup(view: &NodeView<'_>) -> Result<Option<VolumeBackup>> {
-    if !view.is_present() {
-        return Ok(None);
-    }
+pub fn read_backup(view: &NodeView<'_>) -> Result<VolumeBackup> {
     let cron = view.get("schedule").text();
     if cron.trim().is_empty() {
         return Err(view.error("schedule is missing; expected an expression such as \"0 4 * * *\""));
     }
-    Ok(Some(VolumeBackup {
+    Ok(VolumeBackup {
         cron,
         timezone: view.get("timezone").text(),
         keep: view.get("keep").parse_number()?,
@@ -175,24 +167,20 @@ pub fn read_backup(view: &NodeView<'_>) -> Result<Option<VolumeBackup>> {
         before: view.get("before").text(),
         after: view.get("after").text(),
         ..VolumeBackup::default()
-    }))
+    })
 }
 
 /// Reads the settings of scaling by load, named like the flags `--scale-…`.
-fn read_scaling(view: &NodeView<'_>) -> Result<Option<Scaling>> {
-    if !view.is_present() {
-        return Ok(None);
-    }
+fn read_scaling(view: &NodeView<'_>) -> Result<Scaling> {
+    let percent = |key| view.get(key).parse_or_default(parse::parse_percentage);
     let peaks = view.get("peak").items();
     let peaks =
         peaks.filter_map(|peak| peak.parse_with(parse::parse_scheduled_minimum).transpose());
-    Ok(Some(Scaling {
+    Ok(Scaling {
         min: view.get("min").parse_number()?.unwrap_or(1),
         max: view.get("max").parse_number()?.unwrap_or_default(),
-        cpu_percent: view.get("cpu").parse_or_default(parse::parse_percentage)?,
-        memory_percent: view
-            .get("memory")
-            .parse_or_default(parse::parse_percentage)?,
+        cpu_percent: percent("cpu")?,
+        memory_percent: percent("memory")?,
         connections: view.get("connections").parse_number()?.unwrap_or_default(),
         prometheus: view
             .get("prometheus")
@@ -201,7 +189,7 @@ fn read_scaling(view: &NodeView<'_>) -> Result<Option<Scaling>> {
         window_ns: view.get("window").parse_duration()?,
         idle_ns: view.get("idle").parse_duration()?,
         wake_timeout_ns: view.get("wake_timeout").parse_duration()?,
-    }))
+    })
 }
 
 fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {

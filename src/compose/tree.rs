@@ -166,6 +166,11 @@ impl Node {
         self.value == Value::Null
     }
 
+    /// Whether the value is a list or a mapping.
+    pub(crate) fn is_collection(&self) -> bool {
+        matches!(self.value, Value::Seq(_) | Value::Map(_))
+    }
+
     /// Returns the kind of the value, for error messages.
     pub fn type_description(&self) -> &'static str {
         match self.value {

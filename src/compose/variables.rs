@@ -44,12 +44,12 @@ impl EnvFileParser<'_> {
         while !rest.is_empty() {
             line += 1;
             let at = line;
+            let start = rest;
             let (written, after) = rest.split_once('\n').unwrap_or((rest, ""));
+            rest = after;
             let written = written.strip_suffix('\r').unwrap_or(written);
             let (name, value) = self.split_line(written);
-            let mut next = after;
             if name.is_empty() && value.is_none() {
-                rest = next;
                 continue;
             }
             if name.is_empty() || name.contains(char::is_whitespace) {
@@ -61,44 +61,33 @@ impl EnvFileParser<'_> {
                 (EnvFileDialect::Nomad, Some(value)) => {
                     Some(parse_nomad_value(value).map_err(|why| self.error_at(at, why))?)
                 }
-                (EnvFileDialect::Compose, Some(value)) => {
-                    let quote = value.chars().next().filter(|c| ['"', '\''].contains(c));
+                (EnvFileDialect::Compose, Some(value)) if value.starts_with(['"', '\'']) => {
+                    let quote = if value.starts_with('"') { '"' } else { '\'' };
+                    // A quoted value may span several lines.
+                    let begins = written.len() - value.len() + 1;
+                    let whole = start.get(begins..).unwrap_or_default();
+                    let (inside, behind) = split_quoted(whole, quote)
+                        .ok_or_else(|| self.error_at(at, "unterminated quote"))?;
+                    line += inside.matches('\n').count();
+                    let (last, after) = behind.split_once('\n').unwrap_or((behind, ""));
+                    if !matches!(last.trim_start().chars().next(), None | Some('#')) {
+                        return Err(self.error_at(at, "unexpected text after the closing quote"));
+                    }
+                    rest = after;
                     Some(match quote {
-                        None => {
-                            let value = value.split(" #").next().unwrap_or_default();
-                            self.interpolate(at, value.trim_end(), &here, &mut left)?
-                        }
-                        Some(quote) => {
-                            // A quoted value may span several lines.
-                            let begins = written.len() - value.len() + 1;
-                            let whole = rest.get(begins..).unwrap_or_default();
-                            let (inside, behind) = split_quoted(whole, quote)
-                                .ok_or_else(|| self.error_at(at, "unterminated quote"))?;
-                            let over = whole.len() - behind.len();
-                            let over = whole.get(..over).unwrap_or_default();
-                            line += over.matches('\n').count();
-                            let (last, after) = behind.split_once('\n').unwrap_or((behind, ""));
-                            if !matches!(last.trim_start().chars().next(), None | Some('#')) {
-                                return Err(
-                                    self.error_at(at, "unexpected text after the closing quote")
-                                );
-                            }
-                            next = after;
-                            match quote {
-                                '"' => {
-                                    self.interpolate(at, &unescape(&inside), &here, &mut left)?
-                                }
-                                _ => inside,
-                            }
-                        }
+                        '"' => self.interpolate(at, &unescape(&inside), &here, &mut left)?,
+                        _ => inside,
                     })
+                }
+                (EnvFileDialect::Compose, Some(value)) => {
+                    let value = value.split(" #").next().unwrap_or_default();
+                    Some(self.interpolate(at, value.trim_end(), &here, &mut left)?)
                 }
             };
             if let Some(value) = value {
                 here.insert(name.to_owned(), value.clone());
                 found.push((name.to_owned(), value));
             }
-            rest = next;
         }
         Ok(found)
     }

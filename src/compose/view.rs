@@ -32,6 +32,11 @@ impl<'a> NodeView<'a> {
         self.node.is_some()
     }
 
+    /// Converts the tree node, if present.
+    pub fn convert<T>(&self, convert: impl FnOnce(&Self) -> Result<T>) -> Result<Option<T>> {
+        self.is_present().then(|| convert(self)).transpose()
+    }
+
     /// Returns the view of a key's value.
     pub fn get(&self, key: &str) -> NodeView<'a> {
         let node = self.node.and_then(|n| n.get(key));

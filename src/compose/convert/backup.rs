@@ -3,17 +3,18 @@
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType};
 
-use super::{DesiredService, StackConverter};
+use super::{DesiredService, StackConverter, swarm_resource_name};
 use crate::skep;
 
 /// Adds the backups of each volume to the services that mount it. One that only reads what another
 /// one writes has nothing to add.
 pub fn add_backups(project: &StackConverter<'_>, services: &mut [DesiredService]) -> Result<()> {
     for (key, view) in project.volumes.entries() {
-        let Some(mut backup) = skep::read_backup(&view.get("x-skep").get("backup"))? else {
+        let settings = view.get("x-skep").get("backup");
+        let Some(mut backup) = settings.convert(skep::read_backup)? else {
             continue;
         };
-        backup.volume = project.swarm_resource_name(key, &view);
+        backup.volume = swarm_resource_name(project.name, key, &view);
         let mounts = |service: &DesiredService, writes: bool| {
             let mut mounts = service.spec.containers().flat_map(|c| &c.mounts);
             mounts.any(|mount: &Mount| {

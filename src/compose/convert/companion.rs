@@ -11,9 +11,9 @@ use super::{CompanionImage, DesiredService, StackConverter, deploy};
 use crate::view::NodeView;
 
 /// Beginning of a network mode that names another service.
-const OF_SERVICE: &str = "service:";
+const SERVICE_PREFIX: &str = "service:";
 /// Keys of the service whose tasks these containers are in; compose refuses most of them as well.
-const OF_THE_OWNER: &[&str] = &[
+const OWNER_KEYS: &[&str] = &[
     "ports",
     "networks",
     "hostname",
@@ -23,7 +23,7 @@ const OF_THE_OWNER: &[&str] = &[
     "extra_hosts",
 ];
 /// Keys that have no effect, because the other service decides about the tasks.
-const LEFT_OUT: &[&str] = &["restart", "scale", "logging", "platform"];
+const IGNORED_KEYS: &[&str] = &["restart", "scale", "logging", "platform"];
 
 /// Returns the service in whose tasks each further container runs, by the key of the container.
 pub fn find_owning_services(services: &NodeView<'_>) -> Result<BTreeMap<String, String>> {
@@ -59,7 +59,7 @@ pub fn find_owning_services(services: &NodeView<'_>) -> Result<BTreeMap<String, 
 /// Returns the service whose network namespace this one joins.
 pub fn service_from_network_mode<'a>(service: &NodeView<'a>) -> Option<&'a str> {
     let mode = service.get("network_mode").as_str()?;
-    mode.strip_prefix(OF_SERVICE)
+    mode.strip_prefix(SERVICE_PREFIX)
 }
 
 /// Adds the container `name` to the tasks of its owner.
@@ -70,7 +70,7 @@ pub fn add_companion_to_service(
     owner: &mut DesiredService,
 ) -> Result<()> {
     let joined = service_from_network_mode(view).unwrap_or_default();
-    for &key in OF_THE_OWNER {
+    for &key in OWNER_KEYS {
         let message =
             format!("this container shares the network of {joined}; set {key} there instead");
         view.reject_keys(&[key], &message)?;
@@ -107,7 +107,7 @@ fn warn_ignored_keys(project: &StackConverter<'_>, name: &str, view: &NodeView<'
     let deploy = view.get("deploy");
     let of_deploy = deploy.entries().map(|(key, _)| format!("deploy.{key}"));
     let of_deploy = of_deploy.filter(|key| key != "deploy.resources");
-    let others = LEFT_OUT.iter().filter(|key| view.get(key).is_present());
+    let others = IGNORED_KEYS.iter().filter(|key| view.get(key).is_present());
     let of_skep = view.get("x-skep");
     let of_skep = of_skep.entries().map(|(key, _)| key);
     let of_skep = of_skep.filter(|key| !["role", "container"].contains(key));

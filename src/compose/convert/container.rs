@@ -27,7 +27,7 @@ pub fn convert_container(
         env: convert_environment(project, view)?,
         groups: view.get("group_add").string_list(),
         labels: convert_labels(project, view)?,
-        health: convert_health_check(&view.get("healthcheck"))?,
+        health: view.get("healthcheck").convert(convert_health_check)?,
         dns: convert_dns(view),
         cap_add,
         cap_drop,
@@ -75,10 +75,8 @@ fn convert_environment(project: &StackConverter<'_>, view: &NodeView<'_>) -> Res
     }
     for (name, value) in view.get("environment").entries() {
         let value = value.as_str().map(str::to_owned);
-        variables.insert(
-            name.to_owned(),
-            value.or_else(|| project.lookup_variable(name)),
-        );
+        let value = value.or_else(|| project.lookup_variable(name));
+        variables.insert(name.to_owned(), value);
     }
     let lines = variables.into_iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
@@ -131,20 +129,17 @@ fn read_env_file(
     source.read(&text)
 }
 
-fn convert_health_check(view: &NodeView<'_>) -> Result<Option<HealthCheck>> {
-    if !view.is_present() {
-        return Ok(None);
-    }
+fn convert_health_check(view: &NodeView<'_>) -> Result<HealthCheck> {
     let test = view.get("test");
     let test = match test.as_str() {
         Some(line) => vec!["CMD-SHELL".to_owned(), line.to_owned()],
         None => test.string_list(),
     };
     if view.get("disable").is_true() || test.first().is_some_and(|t| t == "NONE") {
-        return Ok(Some(HealthCheck {
+        return Ok(HealthCheck {
             test: vec!["NONE".into()],
             ..HealthCheck::default()
-        }));
+        });
     }
     let kinds = ["CMD", "CMD-SHELL", "HTTP", "TCP"];
     if test.first().is_some_and(|t| !kinds.contains(&t.as_str())) {
@@ -154,14 +149,14 @@ fn convert_health_check(view: &NodeView<'_>) -> Result<Option<HealthCheck>> {
             .hint("to run the command in a shell, write it as a string"));
     }
     let time = |key| view.get(key).parse_or_default(parse::parse_duration_ns);
-    Ok(Some(HealthCheck {
+    Ok(HealthCheck {
         test,
         interval_ns: time("interval")?,
         timeout_ns: time("timeout")?,
         retries: view.get("retries").parse_number()?.unwrap_or_default(),
         start_period_ns: time("start_period")?,
         start_interval_ns: time("start_interval")?,
-    }))
+    })
 }
 
 fn convert_dns(view: &NodeView<'_>) -> Option<DnsConfig> {

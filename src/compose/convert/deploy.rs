@@ -27,8 +27,8 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Res
     };
     let count = place.parse_number::<u64>()?;
     spec.mode = Some(parse_mode(word, count).map_err(|e| place.error(e.message))?);
-    spec.update = convert_update_config(&deploy.get("update_config"))?;
-    spec.rollback = convert_update_config(&deploy.get("rollback_config"))?;
+    spec.update = deploy.get("update_config").convert(convert_rollout)?;
+    spec.rollback = deploy.get("rollback_config").convert(convert_rollout)?;
     let ports = view.get("ports").items().map(|item| convert_port(&item));
     let ports = ports.collect::<Result<_>>()?;
     let endpoint_mode = deploy.get("endpoint_mode").parse_enum()?;
@@ -49,10 +49,7 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Res
     Ok(count.is_some())
 }
 
-fn convert_update_config(view: &NodeView<'_>) -> Result<Option<UpdateConfig>> {
-    if !view.is_present() {
-        return Ok(None);
-    }
+fn convert_rollout(view: &NodeView<'_>) -> Result<UpdateConfig> {
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
         parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),
@@ -65,7 +62,7 @@ fn convert_update_config(view: &NodeView<'_>) -> Result<Option<UpdateConfig>> {
     };
     config.set_failure_action(view.get("failure_action").parse_enum()?.unwrap_or_default());
     config.set_order(view.get("order").parse_enum()?.unwrap_or_default());
-    Ok(Some(config))
+    Ok(config)
 }
 
 fn convert_port(view: &NodeView<'_>) -> Result<PortConfig> {
@@ -151,13 +148,16 @@ pub fn convert_resources(
             names: Vec::new(),
         });
     }
-    let devices: Vec<NodeView<'_>> = reservations
-        .get("devices")
-        .items()
-        .map(|device| (device, true))
-        .chain(view.get("gpus").items().map(|gpu| (gpu, false)))
-        .map(|(device, has_to_say)| require_gpu_device(&device, has_to_say).map(|()| device))
-        .collect::<Result<_>>()?;
+    let mut devices = Vec::new();
+    for (list, is_implied) in [
+        (reservations.get("devices"), false),
+        (view.get("gpus"), true),
+    ] {
+        for device in list.items() {
+            require_gpu_device(&device, is_implied)?;
+            devices.push(device);
+        }
+    }
     task.gpus = match devices.as_slice() {
         [] => None,
         [one] => Some(convert_gpus(one)?),
@@ -187,11 +187,12 @@ fn convert_swap_limit(view: &NodeView<'_>, memory: Option<i64>) -> Result<Option
     }
 }
 
-/// Checks that a reserved device is a GPU, the only kind that can be reserved.
-fn require_gpu_device(view: &NodeView<'_>, has_to_say: bool) -> Result<()> {
+/// Checks that a reserved device is a GPU, the only kind that can be reserved. `is_implied`: one
+/// without capabilities counts as a GPU.
+fn require_gpu_device(view: &NodeView<'_>, is_implied: bool) -> Result<()> {
     let capabilities = view.get("capabilities").string_list();
-    let says_so = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
-    if says_so || (capabilities.is_empty() && !has_to_say) {
+    let is_gpu = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
+    if is_gpu || (capabilities.is_empty() && is_implied) {
         return Ok(());
     }
     Err(view
@@ -204,13 +205,10 @@ fn convert_gpus(view: &NodeView<'_>) -> Result<GpuRequest> {
     if count.is_present() && !ids.is_empty() {
         return Err(view.error("count and device_ids are mutually exclusive"));
     }
-    let number = count.parse_with(|word| match word {
-        "all" => Ok(-1),
-        word => word
-            .parse::<i64>()
-            .ok()
-            .filter(|n| *n >= -1)
-            .ok_or_else(|| format!("expected a number or all, got {word:?}")),
+    let number = count.parse_with(|word| match word.parse::<i64>() {
+        Ok(number @ -1..) => Ok(number),
+        _ if word == "all" => Ok(-1),
+        _ => Err(format!("expected a number or all, got {word:?}")),
     })?;
     Ok(GpuRequest {
         count: number.unwrap_or(if ids.is_empty() { -1 } else { 0 }),
@@ -260,15 +258,12 @@ fn convert_placement(view: &NodeView<'_>) -> Result<Option<Placement>> {
         ..Placement::default()
     };
     for item in section.get("preferences").items() {
-        let spread = item.get("spread");
-        let label = spread
-            .as_str()
-            .ok_or_else(|| item.error("spread is missing"))?;
+        let label = item.get("spread").as_str();
+        let label = label.ok_or_else(|| item.error("spread is missing"))?;
         converted.spread_over.push(label.to_owned());
     }
-    converted
-        .platforms
-        .extend(view.get("platform").parse_with(parse_platform)?);
+    let platform = view.get("platform").parse_with(parse_platform)?;
+    converted.platforms.extend(platform);
     Ok((converted != Placement::default()).then_some(converted))
 }
 

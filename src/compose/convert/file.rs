@@ -5,7 +5,7 @@ use std::path::Path;
 use skep_proto::Result;
 use skep_proto::v1::{FileSpec, Kind};
 
-use super::{NAMESPACE, StackConverter, is_external};
+use super::{StackConverter, is_external, stack_labels};
 use crate::view::NodeView;
 
 /// Secret or config that the stack creates.
@@ -63,13 +63,11 @@ pub fn convert_file(
     if data.is_empty() {
         return Err(from.error("the content is empty"));
     }
-    let mut labels: std::collections::BTreeMap<_, _> = view.get("labels").string_pairs();
-    labels.insert(NAMESPACE.to_owned(), project.name.to_owned());
     Ok(Some(DesiredFile {
         kind,
         spec: FileSpec {
             name: name.to_owned(),
-            labels,
+            labels: stack_labels(project.name, view),
             data,
             templating: view.get("template_driver").text(),
         },

@@ -56,17 +56,17 @@ pub fn ignored_key_warnings(root: &NodeView<'_>) -> Vec<String> {
             both.join(", ")
         ));
     }
-    let elsewhere = services.entries().filter(|(_, service)| {
+    let unsupported = services.entries().filter(|(_, service)| {
         let mode = service.get("network_mode").as_str();
         mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode))
             && service_from_network_mode(service).is_none()
     });
-    let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
-    if !elsewhere.is_empty() {
+    let unsupported: Vec<&str> = unsupported.map(|(name, _)| name).collect();
+    if !unsupported.is_empty() {
         warnings.push(format!(
             "network_mode is ignored ({}) unless it is host, bridge, none or service:NAME: each \
              task has its own namespaces",
-            elsewhere.join(", ")
+            unsupported.join(", ")
         ));
     }
     warnings

@@ -13,7 +13,7 @@ mod network;
 mod order;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use skep_proto::suggest;
 use skep_proto::v1::{ContainerSpec, FileReference, Kind, NetworkSpec, ServiceSpec};
@@ -113,15 +113,12 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
         volumes: root.get("volumes"),
         secrets: BTreeMap::new(),
         configs: BTreeMap::new(),
-        networks: StackNetworks::default(),
+        networks: StackNetworks::read(name, &root.get("networks"))?,
         warnings: RefCell::default(),
     };
-    project.networks = StackNetworks::read(name, &root.get("networks"), |key, view| {
-        project.swarm_resource_name(key, view)
-    })?;
     for (section, kind) in [("secrets", Kind::Secret), ("configs", Kind::Config)] {
         for (key, view) in root.get(section).entries() {
-            let full = project.swarm_resource_name(key, &view);
+            let full = swarm_resource_name(name, key, &view);
             match file::convert_file(&project, kind, &full, &view)? {
                 Some(file) => stack.files.push(file),
                 None => stack.external.push((kind, full.clone())),
@@ -134,8 +131,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
         }
     }
     let services = root.get("services");
-    let names: BTreeSet<&str> = services.entries().map(|(name, _)| name).collect();
-    if names.is_empty() {
+    if services.entries().next().is_none() {
         return Err(Error::invalid("services", "the file has no active service")
             .hint("use --profile to enable the services in a profile"));
     }
@@ -173,17 +169,6 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
 }
 
 impl StackConverter<'_> {
-    /// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.
-    fn swarm_resource_name(&self, key: &str, view: &NodeView<'_>) -> String {
-        let external = view.get("external");
-        let own = external.get("name").as_str().or(view.get("name").as_str());
-        match own {
-            Some(name) => name.to_owned(),
-            None if is_external(view) => key.to_owned(),
-            None => format!("{}_{key}", self.name),
-        }
-    }
-
     fn lookup_variable(&self, name: &str) -> Option<String> {
         let outside = self.files.variable(name);
         outside.or_else(|| self.variables.get(name).cloned())
@@ -192,12 +177,10 @@ impl StackConverter<'_> {
     fn convert_service(&self, name: &str, view: &NodeView<'_>) -> Result<DesiredService> {
         let mut spec = ServiceSpec {
             name: format!("{}_{name}", self.name),
-            labels: view.get("deploy").get("labels").string_pairs(),
+            labels: stack_labels(self.name, &view.get("deploy")),
             ..ServiceSpec::default()
         };
         let container = self.convert_container(name, view)?;
-        spec.labels
-            .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.labels
             .insert(IMAGE.to_owned(), container.spec.image.clone());
         let counted = deploy::apply_deploy_settings(&mut spec, view)?;
@@ -237,8 +220,8 @@ impl StackConverter<'_> {
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.mounts = mount::convert_mounts(self, view)?;
-        spec.secrets = self.convert_file_references(&view.get("secrets"), &self.secrets)?;
-        spec.configs = self.convert_file_references(&view.get("configs"), &self.configs)?;
+        spec.secrets = convert_file_references(&view.get("secrets"), &self.secrets)?;
+        spec.configs = convert_file_references(&view.get("configs"), &self.configs)?;
         spec.image = image;
         Ok(Container {
             spec,
@@ -246,34 +229,50 @@ impl StackConverter<'_> {
             must_build,
         })
     }
+}
 
-    /// Converts references to secrets or configs to their names in the swarm.
-    fn convert_file_references(
-        &self,
-        view: &NodeView<'_>,
-        names: &BTreeMap<String, String>,
-    ) -> Result<Vec<FileReference>> {
-        let mut references = Vec::new();
-        for item in view.items() {
-            let source = item.get("source");
-            let key = source
-                .as_str()
-                .ok_or_else(|| item.error("source is missing"))?;
-            let Some(name) = names.get(key) else {
-                let known: Vec<&str> = names.keys().map(String::as_str).collect();
-                return Err(source.error(suggest::unknown_name_message("name", key, &known)));
-            };
-            references.push(FileReference {
-                name: name.clone(),
-                target: item.get("target").as_str().unwrap_or(key).to_owned(),
-                uid: item.get("uid").text(),
-                gid: item.get("gid").text(),
-                mode: mount::parse_octal_mode(&item.get("mode"))?,
-                ..FileReference::default()
-            });
-        }
-        Ok(references)
+/// Converts references to secrets or configs to their names in the swarm.
+fn convert_file_references(
+    view: &NodeView<'_>,
+    names: &BTreeMap<String, String>,
+) -> Result<Vec<FileReference>> {
+    let mut references = Vec::new();
+    for item in view.items() {
+        let source = item.get("source");
+        let key = source
+            .as_str()
+            .ok_or_else(|| item.error("source is missing"))?;
+        let Some(name) = names.get(key) else {
+            let known: Vec<&str> = names.keys().map(String::as_str).collect();
+            return Err(source.error(suggest::unknown_name_message("name", key, &known)));
+        };
+        references.push(FileReference {
+            name: name.clone(),
+            target: item.get("target").as_str().unwrap_or(key).to_owned(),
+            uid: item.get("uid").text(),
+            gid: item.get("gid").text(),
+            mode: mount::parse_octal_mode(&item.get("mode"))?,
+            ..FileReference::default()
+        });
     }
+    Ok(references)
+}
+
+/// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.
+fn swarm_resource_name(stack: &str, key: &str, view: &NodeView<'_>) -> String {
+    let external = view.get("external");
+    match external.get("name").as_str().or(view.get("name").as_str()) {
+        Some(name) => name.to_owned(),
+        None if is_external(view) => key.to_owned(),
+        None => format!("{stack}_{key}"),
+    }
+}
+
+/// Returns the `labels` of an entry, with the label that makes it part of the stack.
+fn stack_labels(stack: &str, view: &NodeView<'_>) -> BTreeMap<String, String> {
+    let mut labels: BTreeMap<_, _> = view.get("labels").string_pairs();
+    labels.insert(NAMESPACE.to_owned(), stack.to_owned());
+    labels
 }
 
 /// Whether the entry is external, so that the stack does not create it.

@@ -4,7 +4,7 @@ use skep_proto::Result;
 use skep_proto::suggest;
 use skep_proto::v1::{Mount, MountType};
 
-use super::{NAMESPACE, StackConverter, is_external};
+use super::{StackConverter, is_external, stack_labels, swarm_resource_name};
 use crate::parse;
 use crate::view::NodeView;
 
@@ -105,7 +105,7 @@ fn resolve_named_volume(
             .hint(format!("declare {key} in the top-level volumes section")));
     }
     let volume = project.volumes.get(&key);
-    mount.source = project.swarm_resource_name(&key, &volume);
+    mount.source = swarm_resource_name(project.name, &key, &volume);
     let kind = volume.get("x-skep").get("kind");
     mount.set_volume_kind(kind.parse_or_default(parse::parse_volume_kind)?);
     if is_external(&volume) {
@@ -113,11 +113,8 @@ fn resolve_named_volume(
     }
     mount.volume_driver = volume.get("driver").text();
     mount.volume_options = volume.get("driver_opts").string_pairs();
-    mount
-        .volume_labels
-        .extend(volume.get("labels").string_pairs::<Vec<_>>());
-    let label = (NAMESPACE.to_owned(), project.name.to_owned());
-    mount.volume_labels.extend([label]);
+    let labels = stack_labels(project.name, &volume);
+    mount.volume_labels.extend(labels);
     Ok(())
 }
 

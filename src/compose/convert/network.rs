@@ -6,7 +6,7 @@ use skep_proto::Result;
 use skep_proto::suggest;
 use skep_proto::v1::{NetworkAttachment, NetworkSpec, Subnet};
 
-use super::{NAMESPACE, is_external};
+use super::{is_external, stack_labels, swarm_resource_name};
 use crate::parse;
 use crate::view::NodeView;
 
@@ -25,18 +25,14 @@ pub struct StackNetworks {
 }
 
 impl StackNetworks {
-    /// Reads the `networks` section. `full_name` returns an entry's name in the swarm.
-    pub fn read(
-        stack: &str,
-        section: &NodeView<'_>,
-        full_name: impl Fn(&str, &NodeView<'_>) -> String,
-    ) -> Result<Self> {
+    /// Reads the `networks` section.
+    pub fn read(stack: &str, section: &NodeView<'_>) -> Result<Self> {
         let mut networks = Self::default();
         let nothing = NodeView::new(None, "networks.default");
         let is_declared = section.entries().any(|(key, _)| key == DEFAULT);
         let implied = (!is_declared).then_some((DEFAULT, nothing));
         for (key, view) in section.entries().chain(implied) {
-            let name = full_name(key, &view);
+            let name = swarm_resource_name(stack, key, &view);
             if let Some(spec) = convert_network(stack, &name, &view)? {
                 networks.own.insert(key.to_owned(), spec);
             }
@@ -75,9 +71,9 @@ impl StackNetworks {
                 let networks = service.get("networks");
                 return Err(networks.error(suggest::unknown_name_message("network", key, &known)));
             };
-            let is_the_engines = OF_THE_ENGINE.contains(&network.as_str());
+            let is_predefined = OF_THE_ENGINE.contains(&network.as_str());
             let mut aliases = view.get("aliases").string_list();
-            if !aliases.iter().any(|alias| alias == name) && !is_the_engines {
+            if !aliases.iter().any(|alias| alias == name) && !is_predefined {
                 aliases.push(name.to_owned());
             }
             let chosen = view.get("x-skep");
@@ -152,11 +148,9 @@ fn convert_network(stack: &str, name: &str, view: &NodeView<'_>) -> Result<Optio
         reserved: config.get("aux_addresses").string_pairs(),
         ..Subnet::default()
     });
-    let mut labels: BTreeMap<_, _> = view.get("labels").string_pairs();
-    labels.insert(NAMESPACE.to_owned(), stack.to_owned());
     Ok(Some(NetworkSpec {
         name: name.to_owned(),
-        labels,
+        labels: stack_labels(stack, view),
         driver: view.get("driver").text(),
         options: view.get("driver_opts").string_pairs(),
         internal: view.get("internal").is_true(),

@@ -61,26 +61,17 @@ pub fn sort_by_dependencies(
             .collect();
         if ready.is_empty() {
             let names: Vec<&str> = waits.keys().copied().collect();
-            let mut places = names
-                .iter()
-                .map(|name| services.get(name).get("depends_on"));
-            let place = places
-                .find(NodeView::is_present)
-                .unwrap_or_else(|| services.clone());
-            let error = place.error(format!(
-                "dependency cycle among services {}",
-                names.join(", ")
-            ));
-            return Err(
-                if owners.values().any(|owner| waits.contains_key(&**owner)) {
-                    error.hint(
-                        "a service also inherits the dependencies of containers that join it with \
+            let mut places = names.iter().map(|n| services.get(n).get("depends_on"));
+            let place = places.find(NodeView::is_present);
+            let message = format!("dependency cycle among services {}", names.join(", "));
+            let mut error = place.as_ref().unwrap_or(services).error(message);
+            if owners.values().any(|owner| waits.contains_key(&**owner)) {
+                error = error.hint(
+                    "a service also inherits the dependencies of containers that join it with \
                      network_mode: service:NAME",
-                    )
-                } else {
-                    error
-                },
-            );
+                );
+            }
+            return Err(error);
         }
         for name in ready {
             waits.remove(name);

@@ -72,18 +72,8 @@ pub fn parse_nano_cpus(text: &str) -> ParseResult<i64> {
     if !digits(whole) || !digits(part) || part.len() > 9 || (whole.is_empty() && part.is_empty()) {
         return Err(wrong());
     }
-    let number = |s: &str| -> Option<i64> {
-        if s.is_empty() {
-            Some(0)
-        } else {
-            s.parse().ok()
-        }
-    };
-    number(whole)
-        .and_then(|n| n.checked_mul(1_000_000_000))
-        .zip(number(&format!("{part:0<9}")))
-        .and_then(|(whole, part)| whole.checked_add(part))
-        .ok_or_else(wrong)
+    // With nine decimal places, the digits are the number of billionths.
+    format!("{whole}{part:0<9}").parse().map_err(|_| wrong())
 }
 
 /// Parses a ratio from 0 to 1.

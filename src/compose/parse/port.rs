@@ -67,17 +67,14 @@ fn parse_short_form(text: &str) -> ParseResult<PortSpec> {
     let (ports, word) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let protocol = parse_protocol(word)?;
     // A host address may precede the ports, in brackets if it is IPv6.
-    let (bind, ports) = match ports.rsplitn(3, ':').collect::<Vec<_>>().as_slice() {
-        // An unset shell variable leaves the host address empty.
-        [target, published, ""] => (String::new(), format!("{published}:{target}")),
-        [target, published, bind] => (parse_address(bind)?, format!("{published}:{target}")),
-        _ => (String::new(), ports.to_owned()),
-    };
-    let (published, target) = match ports.split_once(':') {
-        None => (None, parse_range(&ports)?),
-        Some(("", target)) => (None, parse_range(target)?),
-        Some((published, target)) => (Some(parse_range(published)?), parse_range(target)?),
-    };
+    let mut parts = ports.rsplitn(3, ':');
+    let target = parts.next().unwrap_or_default();
+    let published = parts.next().filter(|text| !text.is_empty());
+    // An unset shell variable leaves the host address empty.
+    let bind = parts.next().filter(|text| !text.is_empty());
+    let bind = bind.map(parse_address).transpose()?.unwrap_or_default();
+    let published = published.map(parse_range).transpose()?;
+    let target = parse_range(target)?;
     let count = target.1 - target.0;
     if let Some(published) = published
         && published.1 - published.0 != count

@@ -12,16 +12,12 @@ pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> ParseResult<i64> 
         #[allow(clippy::cast_possible_truncation)]
         return Ok((seconds * 1e9) as i64);
     }
-    let moment = text
-        .parse::<jiff::Timestamp>()
-        .ok()
-        .map(|t| t.as_nanosecond())
-        .or_else(|| {
-            let day: jiff::civil::DateTime = text.parse().ok()?;
-            let utc = day.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
-            Some(utc.timestamp().as_nanosecond())
-        });
-    moment.and_then(|ns| i64::try_from(ns).ok()).ok_or_else(|| {
+    let moment = text.parse::<jiff::Timestamp>().ok().or_else(|| {
+        let day: jiff::civil::DateTime = text.parse().ok()?;
+        jiff::tz::TimeZone::UTC.to_timestamp(day).ok()
+    });
+    let ns = moment.and_then(|moment| i64::try_from(moment.as_nanosecond()).ok());
+    ns.ok_or_else(|| {
         format!(
             "{text:?} is not a time or a duration, such as 2026-01-02T15:04:05Z, 2026-01-02 or 10m"
         )

@@ -13,7 +13,7 @@ impl NomadImporter {
     pub(super) fn convert_mounts(
         &mut self,
         who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         group: &Group,
         task: &Task,
         spec: &mut ContainerSpec,
@@ -26,7 +26,7 @@ impl NomadImporter {
             }
         }
         for line in &task.config.volumes {
-            let (text, unknown) = facts.interpolate(line, false);
+            let (text, unknown) = vars.interpolate(line, false);
             if !unknown.is_empty() {
                 let text =
                     format!("the volume {line} is ignored: its variables cannot be expanded");

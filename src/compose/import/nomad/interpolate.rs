@@ -15,7 +15,7 @@ pub struct GroupVariables {
     ports: BTreeMap<String, u16>,
     /// Static host ports by label.
     reserved: BTreeMap<String, u16>,
-    invented: Vec<String>,
+    auto_assigned: Vec<String>,
 }
 
 impl GroupVariables {
@@ -29,11 +29,11 @@ impl GroupVariables {
             ("NOMAD_SECRETS_DIR", "/secrets"),
             ("NOMAD_ALLOC_DIR", "/alloc"),
         ];
-        let mut facts = Self {
+        let mut vars = Self {
             words: words.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
             ports: BTreeMap::new(),
             reserved: BTreeMap::new(),
-            invented: Vec::new(),
+            auto_assigned: Vec::new(),
         };
         let mut free = FREE_PORT;
         let tasks = || group.tasks.iter();
@@ -49,16 +49,16 @@ impl GroupVariables {
                 let known = mapped.get(&*port.label).copied().or(known);
                 let reserved = Some(*port.value).filter(|value| *value > 0);
                 let number = known.or(reserved).unwrap_or_else(|| {
-                    facts.invented.push(port.label.to_string());
+                    vars.auto_assigned.push(port.label.to_string());
                     free = free.saturating_add(1);
                     free - 1
                 });
-                facts.ports.insert(port.label.to_string(), number);
+                vars.ports.insert(port.label.to_string(), number);
                 let reserved = reserved.map(|number| (port.label.to_string(), number));
-                facts.reserved.extend(reserved);
+                vars.reserved.extend(reserved);
             }
         }
-        facts
+        vars
     }
 
     /// Returns the container port for a label or a number.
@@ -71,7 +71,7 @@ impl GroupVariables {
 
     /// Returns the labels of ports that were assigned a number here.
     pub fn auto_assigned_ports(&self) -> &[String] {
-        &self.invented
+        &self.auto_assigned
     }
 
     /// Interpolates a text; also returns the names that are unknown. With `templates`, values known
@@ -84,14 +84,14 @@ impl GroupVariables {
                 text.to_owned()
             }
         };
-        let mut made = String::new();
+        let mut expanded = String::new();
         let mut unknown = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             let Some((name, after)) = after.split_once('}') else {
                 break;
             };
-            made += &plain(before);
+            expanded += &plain(before);
             let template = go_template_for_variable(name).filter(|_| templates);
             let value = match (self.lookup(name), template) {
                 (Some(word), _) => plain(&word),
@@ -101,10 +101,10 @@ impl GroupVariables {
                     plain(&format!("${{{name}}}"))
                 }
             };
-            made += &value;
+            expanded += &value;
             rest = after;
         }
-        (made + plain(rest).as_str(), unknown)
+        (expanded + plain(rest).as_str(), unknown)
     }
 
     fn lookup(&self, name: &str) -> Option<String> {

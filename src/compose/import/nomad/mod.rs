@@ -112,12 +112,12 @@ impl NomadImporter {
                         not at localhost, and share no folder";
             self.remarks.add(&who, text);
         }
-        let facts = GroupVariables::new(job, group);
-        for label in facts.auto_assigned_ports() {
+        let vars = GroupVariables::new(job, group);
+        for label in vars.auto_assigned_ports() {
             let text = format!(
                 "the port {label} has no number of its own: it is {}, which the variable \
                  NOMAD_PORT_{label} says",
-                facts.resolve_port(label).unwrap_or_default()
+                vars.resolve_port(label).unwrap_or_default()
             );
             self.remarks.add(&who, text);
         }
@@ -135,7 +135,7 @@ impl NomadImporter {
                 priority: 0,
                 ..base.placement().clone()
             };
-            let Some(name) = self.convert_task(&who, &facts, group, task, service)? else {
+            let Some(name) = self.convert_task(&who, &vars, group, task, service)? else {
                 continue;
             };
             let is_before = task.lifecycle.iter().all(|l| *l.hook == *"prestart");
@@ -164,7 +164,7 @@ impl NomadImporter {
             }
             let mut service = base.clone();
             service.spec.depends_on.clone_from(&before);
-            self.convert_task(&who, &facts, group, task, service)?;
+            self.convert_task(&who, &vars, group, task, service)?;
         }
         Ok(())
     }

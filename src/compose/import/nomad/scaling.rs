@@ -7,12 +7,6 @@ use super::NomadImporter;
 use super::types::Group;
 use crate::import::specs::ImportedService;
 
-/// Target of one of the autoscaler's checks, in percent.
-enum ScalingTarget {
-    Cpu(u32),
-    Memory(u32),
-}
-
 impl NomadImporter {
     /// Converts a group's scaling policy, with targets for average CPU and memory use only.
     pub(super) fn convert_scaling(
@@ -26,15 +20,12 @@ impl NomadImporter {
             return;
         };
         if scaling.enabled == Some(false) {
-            return self
-                .remarks
-                .add(who, "the disabled scaling policy is ignored");
+            let text = "the disabled scaling policy is ignored";
+            return self.remarks.add(who, text);
         }
         if service.spec.mode_name().ends_with("-job") {
-            return self.remarks.add(
-                who,
-                "the scaling policy is ignored: jobs cannot be autoscaled",
-            );
+            let text = "the scaling policy is ignored: jobs cannot be autoscaled";
+            return self.remarks.add(who, text);
         }
         let policy = &scaling.policy;
         let mut scale = Scaling {
@@ -44,13 +35,9 @@ impl NomadImporter {
             ..Scaling::default()
         };
         for (name, check) in labelled_blocks(&policy["check"]) {
-            match parse_scaling_target(check) {
-                Ok(ScalingTarget::Cpu(percent)) => scale.cpu_percent = percent,
-                Ok(ScalingTarget::Memory(percent)) => scale.memory_percent = percent,
-                Err(why) => {
-                    let text = format!("the scaling check {name} is ignored: {why}");
-                    self.remarks.add(who, text);
-                }
+            if let Err(why) = apply_scaling_check(check, &mut scale) {
+                let text = format!("the scaling check {name} is ignored: {why}");
+                self.remarks.add(who, text);
             }
         }
         if scale.cpu_percent == 0 && scale.memory_percent == 0 {
@@ -86,8 +73,8 @@ fn string_field<'a>(block: &'a Value, key: &str) -> &'a str {
     block[key].as_str().unwrap_or_default()
 }
 
-/// Returns the target of an autoscaler check, or the reason why it has no equivalent.
-fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
+/// Sets the target of an autoscaler check, or returns the reason why it has no equivalent.
+fn apply_scaling_check(check: &Value, scale: &mut Scaling) -> Result<(), String> {
     let (source, query) = (string_field(check, "source"), string_field(check, "query"));
     let (strategy, settings) = labelled_blocks(&check["strategy"])
         .next()
@@ -109,12 +96,15 @@ fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
     }
     // The names of the group and the job may follow the metric.
     let metric = query.split('/').next().unwrap_or_default();
-    let percent = number.round_ties_even() as u32;
-    match metric.trim_start_matches("taskgroup_") {
-        "avg_cpu" | "avg_cpu-allocated" => Ok(ScalingTarget::Cpu(percent)),
-        "avg_memory-allocated" => Ok(ScalingTarget::Memory(percent)),
-        _ => Err(format!(
-            "unsupported metric {query}; only average CPU and memory usage are supported"
-        )),
-    }
+    let percent = match metric.trim_start_matches("taskgroup_") {
+        "avg_cpu" | "avg_cpu-allocated" => &mut scale.cpu_percent,
+        "avg_memory-allocated" => &mut scale.memory_percent,
+        _ => {
+            return Err(format!(
+                "unsupported metric {query}; only average CPU and memory usage are supported"
+            ));
+        }
+    };
+    *percent = number.round_ties_even() as u32;
+    Ok(())
 }

@@ -21,7 +21,7 @@ impl NomadImporter {
     pub(super) fn convert_task(
         &mut self,
         group_who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         group: &Group,
         task: &TrackedField<Task>,
         mut service: ImportedService,
@@ -42,24 +42,24 @@ impl NomadImporter {
         for constraint in &task.constraints {
             self.convert_constraint(&who, constraint, service.placement());
         }
-        self.convert_driver_config(&who, facts, &task.config, &mut service);
+        self.convert_driver_config(&who, vars, &task.config, &mut service);
         let container = service.container();
         container.user = task.user.to_string();
         container.stop_signal = task.kill_signal.to_string();
         container.stop_grace_period_ns = Some(task.kill_timeout.unwrap_or(KILL_TIMEOUT_NS));
         container.drain_period_ns = (*task.shutdown_delay).max(*group.shutdown_delay).max(0);
         for (name, value) in &task.env {
-            let value = self.interpolate(&who, facts, value, true);
+            let value = self.interpolate(&who, vars, value, true);
             container.env.push(format!("{name}={value}"));
         }
-        for label in facts.auto_assigned_ports() {
-            let port = facts.resolve_port(label).unwrap_or_default();
+        for label in vars.auto_assigned_ports() {
+            let port = vars.resolve_port(label).unwrap_or_default();
             container.env.push(format!("NOMAD_PORT_{label}={port}"));
         }
         self.convert_resources(&who, task, &mut service);
-        self.convert_mounts(&who, facts, group, task, service.container());
+        self.convert_mounts(&who, vars, group, task, service.container());
         let is_first = group.tasks.first().is_some_and(|t| t.name == task.name);
-        self.publish_ports(&who, facts, group, task, is_first, &mut service);
+        self.publish_ports(&who, vars, group, task, is_first, &mut service);
         let own = |known: &&NomadService| match &*known.task_name {
             "" => {
                 let port = &known.port_label;
@@ -71,7 +71,7 @@ impl NomadImporter {
         let known = group.services.iter().filter(own).chain(&task.services);
         let known: Vec<&NomadService> = known.collect();
         for known in &known {
-            self.convert_consul_service(&who, facts, known, &mut service);
+            self.convert_consul_service(&who, vars, known, &mut service);
         }
         let name = match group.tasks.len() {
             1 => group.name.to_string(),
@@ -80,7 +80,7 @@ impl NomadImporter {
         let name = units::unique_sanitized_name(&self.stack.services, &name);
         self.stack.services.insert(name.clone(), service);
         for known in known {
-            let (alias, _) = facts.interpolate(&known.name, false);
+            let (alias, _) = vars.interpolate(&known.name, false);
             self.add_alias(&name, &alias);
         }
         Ok(Some(name))
@@ -90,11 +90,11 @@ impl NomadImporter {
     pub(super) fn interpolate(
         &mut self,
         who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         text: &str,
         templates: bool,
     ) -> String {
-        let (text, unknown) = facts.interpolate(text, templates);
+        let (text, unknown) = vars.interpolate(text, templates);
         for name in unknown {
             let text = format!("${{{name}}} is left as it is: nobody here fills it in");
             self.remarks.add(who, text);
@@ -105,7 +105,7 @@ impl NomadImporter {
     fn convert_driver_config(
         &mut self,
         who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         config: &Config,
         service: &mut ImportedService,
     ) {
@@ -116,15 +116,15 @@ impl NomadImporter {
         service.unparsed.security_opt = texts(&config.security_opt);
         service.unparsed.shm_size = config.shm_size.map(|n| n.to_string()).unwrap_or_default();
         let spec = service.container();
-        spec.image = self.interpolate(who, facts, &config.image, false);
+        spec.image = self.interpolate(who, vars, &config.image, false);
         spec.command = texts(&config.entrypoint);
         let command = Some(&config.command).filter(|command| !command.is_empty());
         let words = command.into_iter().chain(&config.args);
         spec.args = words
-            .map(|word| self.interpolate(who, facts, word, false))
+            .map(|word| self.interpolate(who, vars, word, false))
             .collect();
         spec.dir = config.work_dir.to_string();
-        spec.hostname = self.interpolate(who, facts, &config.hostname, true);
+        spec.hostname = self.interpolate(who, vars, &config.hostname, true);
         spec.privileged = *config.privileged;
         spec.cap_add = texts(&config.cap_add);
         spec.cap_drop = texts(&config.cap_drop);
@@ -139,7 +139,7 @@ impl NomadImporter {
         spec.read_only = *config.readonly_rootfs;
         spec.init = config.init.then_some(true);
         for (name, value) in config.labels.0.iter().flatten() {
-            let value = self.interpolate(who, facts, value, false);
+            let value = self.interpolate(who, vars, value, false);
             spec.labels.insert(name.clone(), value);
         }
         for (name, value) in config.sysctl.0.iter().flatten() {
@@ -183,7 +183,7 @@ impl NomadImporter {
     fn publish_ports(
         &mut self,
         who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         group: &Group,
         task: &Task,
         is_first: bool,
@@ -196,7 +196,7 @@ impl NomadImporter {
                 let is_own = listed(task)
                     || old.iter().any(|n| std::ptr::eq(n, network))
                     || (is_first && !group.tasks.iter().any(|t| listed(t)));
-                if is_own && let Some(target) = facts.resolve_port(&port.label) {
+                if is_own && let Some(target) = vars.resolve_port(&port.label) {
                     // Nomad's ports are for both protocols.
                     for protocol in ["tcp", "udp"] {
                         // Only an unknown protocol fails.
@@ -218,7 +218,7 @@ impl NomadImporter {
     fn convert_consul_service(
         &mut self,
         who: &str,
-        facts: &GroupVariables,
+        vars: &GroupVariables,
         known: &NomadService,
         service: &mut ImportedService,
     ) {
@@ -227,7 +227,7 @@ impl NomadImporter {
             match tag.split_once('=') {
                 // Converts a `key=value` tag to a label, because proxies read both in the same way.
                 Some((key, value)) => {
-                    let value = self.interpolate(who, facts, value, false);
+                    let value = self.interpolate(who, vars, value, false);
                     service.spec.labels.insert(key.to_owned(), value);
                 }
                 None => others.push(&**tag),
@@ -242,7 +242,7 @@ impl NomadImporter {
                 "" => &known.port_label,
                 _ => &check.port_label,
             };
-            let test = health_check_command(facts, check, label);
+            let test = health_check_command(vars, check, label);
             match test {
                 Some(test) if service.container().health.is_none() => {
                     if probe::is_https(&check.protocol) {
@@ -273,7 +273,7 @@ impl NomadImporter {
     }
 }
 
-fn health_check_command(facts: &GroupVariables, check: &Check, label: &str) -> Option<Vec<String>> {
+fn health_check_command(vars: &GroupVariables, check: &Check, label: &str) -> Option<Vec<String>> {
     match &*check.kind {
         "http" => {
             let scheme = match &*check.protocol {
@@ -282,11 +282,11 @@ fn health_check_command(facts: &GroupVariables, check: &Check, label: &str) -> O
             };
             Some(probe::http_check(
                 scheme,
-                facts.resolve_port(label)?,
+                vars.resolve_port(label)?,
                 &check.path,
             ))
         }
-        "tcp" => facts.resolve_port(label).map(probe::tcp_check),
+        "tcp" => vars.resolve_port(label).map(probe::tcp_check),
         "script" => Some(probe::exec_check(
             std::iter::once(&check.command).chain(&check.args),
         )),
