@@ -1,12 +1,10 @@
 //! Copies the volumes of a move: from node to node, or through this manager if they do not reach each
 //! other.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_request::Item;
@@ -23,25 +21,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(900);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Compressed bytes copied of each volume. Only its largest pass counts, because later passes and
-/// retries may send the same files again.
-#[derive(Debug, Default)]
-pub(super) struct CopyProgress(Mutex<BTreeMap<String, u64>>);
-
-impl CopyProgress {
-    /// Records that the current pass over `volume` has copied `bytes` so far.
-    fn record(&self, volume: &str, bytes: u64) {
-        let mut volumes = self.0.lock();
-        let largest = volumes.entry(volume.to_owned()).or_default();
-        *largest = bytes.max(*largest);
-    }
-
-    /// Returns the bytes copied of all volumes.
-    pub fn total_bytes(&self) -> u64 {
-        self.0.lock().values().copied().fold(0, u64::saturating_add)
-    }
-}
-
 /// Copies volumes from one node to another, in passes that build on each other.
 pub(super) struct VolumeCopier<'a> {
     parts: &'a ControlDependencies,
@@ -49,19 +28,26 @@ pub(super) struct VolumeCopier<'a> {
     id: String,
     from: Arc<Node>,
     to: Arc<Node>,
-    pub progress: CopyProgress,
+    /// Compressed bytes copied.
+    pub sent: AtomicU64,
     /// Whether the data passes through this manager, because the nodes do not reach each other.
     is_relayed: AtomicBool,
 }
 
 impl<'a> VolumeCopier<'a> {
-    pub fn new(parts: &'a ControlDependencies, id: &str, from: Arc<Node>, to: Arc<Node>) -> Self {
+    pub fn new(
+        parts: &'a ControlDependencies,
+        id: &str,
+        from: Arc<Node>,
+        to: Arc<Node>,
+        sent: u64,
+    ) -> Self {
         Self {
             parts,
             id: id.to_owned(),
             from,
             to,
-            progress: CopyProgress::default(),
+            sent: AtomicU64::new(sent),
             is_relayed: AtomicBool::new(false),
         }
     }
@@ -109,8 +95,10 @@ impl<'a> VolumeCopier<'a> {
             let begun = DirectVolumeTransfer::begin(self.parts, nodes, read, write, from_scratch);
             if let Some(direct) = begun.await.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
-                let record = |bytes| self.progress.record(volume, bytes);
-                let copied = direct.wait_until_done(SILENCE_MAX, record).await;
+                let count = |bytes| {
+                    self.sent.fetch_add(bytes, Ordering::Relaxed);
+                };
+                let copied = direct.wait_until_done(SILENCE_MAX, count).await;
                 return copied.map_err(|error| (error, had_earlier));
             }
         }
@@ -141,10 +129,8 @@ impl<'a> VolumeCopier<'a> {
             String::from_utf8_lossy(&mark).into_owned()
         };
         let had_earlier = !since.is_empty();
-        let volume = read.name.clone();
         let read = ReadVolume { since, ..read };
         let carry = async {
-            let mut bytes = 0;
             let mut out =
                 VolumeStream::open(self.parts, self.from.id(), What::ReadVolume(read)).await?;
             while let Some(data) = out.from.next(SILENCE_MAX).await? {
@@ -152,8 +138,8 @@ impl<'a> VolumeCopier<'a> {
                 if data.stderr {
                     continue;
                 }
-                bytes += data.data.len() as u64;
-                self.progress.record(&volume, bytes);
+                let length = u64::try_from(data.data.len()).unwrap_or(0);
+                self.sent.fetch_add(length, Ordering::Relaxed);
                 if send(Item::Data(data.data)).await.is_err() {
                     break;
                 }
@@ -175,24 +161,5 @@ impl<'a> VolumeCopier<'a> {
             },
         };
         done.map_err(|error| (error, had_earlier))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeated_passes_and_retries_count_a_volume_once() {
-        let progress = CopyProgress::default();
-        // An attempt that breaks off, four full passes, and one with few changes.
-        let reports = [50, 60, 120, 60, 120, 60, 120, 60, 120, 1];
-        let totals = reports.map(|bytes| {
-            progress.record("data", bytes);
-            progress.total_bytes()
-        });
-        assert_eq!(totals, [50, 60, 120, 120, 120, 120, 120, 120, 120, 120]);
-        progress.record("logs", 30);
-        assert_eq!(progress.total_bytes(), 150);
     }
 }

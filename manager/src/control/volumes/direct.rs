@@ -76,15 +76,17 @@ impl DirectVolumeTransfer {
         }
     }
 
-    /// Waits until the volume is copied, at most `silence` without news. `record` is called with the
-    /// number of bytes that have arrived so far.
-    pub async fn wait_until_done(mut self, silence: Duration, record: impl Fn(u64)) -> Result<()> {
+    /// Waits until the volume is copied, at most `silence` without news. `count` is called with the
+    /// number of bytes that have arrived since the last call.
+    pub async fn wait_until_done(mut self, silence: Duration, count: impl Fn(u64)) -> Result<()> {
+        let mut seen = 0;
         while let Some(data) = self.fetched.from.next(silence).await? {
             let FetchedVolume { bytes, broken, .. } = decode_progress(&data.data)?;
             if !broken.is_empty() {
                 return Err(Error::unavailable(broken));
             }
-            record(bytes);
+            count(bytes.saturating_sub(seen));
+            seen = bytes;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use skep_core::state::{ObjectChange, World};
@@ -204,7 +205,7 @@ async fn run_volume_move(parts: &ControlDependencies, permits: &Semaphore, volum
         "moving a volume"
     );
     let mover = VolumeMover {
-        copier: VolumeCopier::new(parts, id, from.clone(), to.clone()),
+        copier: VolumeCopier::new(parts, id, from.clone(), to.clone(), state.bytes),
         parts,
         volume,
         state,
@@ -321,8 +322,8 @@ impl VolumeMover<'_> {
         let mut recorded = self.state.bytes;
         loop {
             sleep(PROGRESS_INTERVAL).await;
-            let sent = self.copier.progress.total_bytes();
-            if sent > recorded
+            let sent = self.copier.sent.load(Ordering::Relaxed);
+            if sent != recorded
                 && self
                     .report_event(Event::Progress, String::new())
                     .await
@@ -339,7 +340,7 @@ impl VolumeMover<'_> {
             name: self.volume.to_owned(),
             event: event.into(),
             move_id: self.state.id.clone(),
-            bytes: self.copier.progress.total_bytes(),
+            bytes: self.copier.sent.load(Ordering::Relaxed),
             error,
             ..ReportVolume::default()
         };
