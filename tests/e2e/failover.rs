@@ -1,8 +1,9 @@
 //! Leader failover with little disturbance.
 
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab::{IMAGE, Lab};
+use crate::lab::{IMAGE, Lab, Said};
 use crate::view::{CONVERGE, Container, PATIENT};
 use crate::wait::eventually;
 
@@ -50,6 +51,7 @@ fn swarm_survives_every_kind_of_manager_failure() {
     };
     lab.create("web", 3, PATIENT);
     let web = lab.until_containers(&[1, 2, 3], "web", 3);
+    an_interrupted_drill_removes_its_services(&lab);
     the_drill_ends_the_leader_and_counts_what_was_felt(&lab, &web);
     a_killed_leader_is_replaced_at_once_and_no_container_notices(&lab, &web);
     the_partition_drill_checks_both_sides(&lab);
@@ -59,6 +61,27 @@ fn swarm_survives_every_kind_of_manager_failure() {
     a_leader_that_is_cut_off_is_replaced_and_steps_down_when_it_is_back(&lab);
     without_a_quorum_writes_wait_out_their_deadline_and_reads_say_why(&lab);
     the_drill_refuses_where_quorum_would_be_lost(&lab);
+}
+
+fn an_interrupted_drill_removes_its_services(lab: &Lab) {
+    let services = || lab.skep(1, &["service", "ls", "--format", "{{.Name}}"]);
+    let mut command = lab.skep_command(1, &["drill", "failover", "--cut", "--rounds", "1000"]);
+    let mut drill = command.stdout(Stdio::null()).spawn().unwrap();
+    eventually(CONVERGE, "the drill creates services", || {
+        let said = services();
+        let found = said.out.contains("skep-drill-");
+        found.then_some(()).ok_or_else(|| said.to_string())
+    });
+    let mut interrupt = Command::new("kill");
+    interrupt.args(["-INT", &drill.id().to_string()]);
+    Said::run(interrupt).expect_ok("the interrupt");
+    eventually(CONVERGE, "the drill exits", || {
+        let status = drill.try_wait().unwrap();
+        status.ok_or_else(|| "it is still running".to_owned())
+    });
+    assert_eq!(drill.wait().unwrap().code(), Some(130));
+    lab.until_ready(3);
+    assert_eq!(services().out.trim(), "web");
 }
 
 fn the_drill_ends_the_leader_and_counts_what_was_felt(lab: &Lab, web: &[Container]) {
