@@ -124,7 +124,8 @@ impl VolumeDir {
 
     /// Locks the volume against other writers, and makes an empty folder for its new content.
     pub fn begin_replace(self) -> Result<ContentReplacement, String> {
-        let folder = File::open(&self.0).map_err(|error| error_chain(&error))?;
+        let folder = File::open(&self.0)
+            .map_err(|error| format!("cannot open {}: {error}", self.0.display()))?;
         folder.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => "another write to the volume is in progress".to_owned(),
             TryLockError::Error(error) => error_chain(&error),
@@ -133,7 +134,7 @@ impl VolumeDir {
         // Left over by a crash.
         remove_tree(&new)
             .and_then(|()| fs::create_dir(&new))
-            .map_err(|error| error_chain(&error))?;
+            .map_err(|error| format!("cannot create {}: {error}", new.display()))?;
         Ok(ContentReplacement {
             place: self,
             folder,
