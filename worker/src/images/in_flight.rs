@@ -27,8 +27,15 @@ pub struct Progress {
 type Sender = Arc<watch::Sender<Progress>>;
 
 /// Transfers in progress, by image.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct InFlightTransfers<K = Digest>(Arc<Mutex<BTreeMap<K, Sender>>>);
+
+/// Omits the keys, which may hold registry credentials.
+impl<K> std::fmt::Debug for InFlightTransfers<K> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("InFlightTransfers").finish_non_exhaustive()
+    }
+}
 
 impl<K> Default for InFlightTransfers<K> {
     fn default() -> Self {
