@@ -1,4 +1,4 @@
-//! Queue between a task that answers a call and the connection that sends the answer. It ends when the
+//! Queue between a task that answers a call and the connection that sends the response. It ends when the
 //! reader takes nothing for too long, and drops what waits in it, which the connection would keep for
 //! as long as it is open.
 
@@ -19,26 +19,26 @@ pub fn response_channel<T>(
     pause_max: Duration,
 ) -> (Writer<T>, ResponseStream<T>) {
     let (items, waiting) = channel(waiting_max);
-    let answer = ResponseStream(Arc::new(Mutex::new(waiting)));
+    let stream = ResponseStream(Arc::new(Mutex::new(waiting)));
     let writer = Writer {
         items,
-        waiting: Arc::downgrade(&answer.0),
+        waiting: Arc::downgrade(&stream.0),
         pause_max,
     };
-    (writer, answer)
+    (writer, stream)
 }
 
 /// Writing end of a queue.
 #[derive(Debug)]
 pub struct Writer<T> {
     items: Sender<T>,
-    /// Weak, so that the queue closes when the connection drops the answer.
+    /// Weak, so that the queue closes when the connection drops the response.
     waiting: Weak<Mutex<Receiver<T>>>,
     pause_max: Duration,
 }
 
 impl<T> Writer<T> {
-    /// Waits until the item has room. Returns false if the answer has ended: its reader is gone, or
+    /// Waits until the queue has capacity. Returns false if the response has ended: its reader is gone, or
     /// has taken nothing for too long.
     pub async fn send(&self, item: T) -> bool {
         let sent = self.items.send_timeout(item, self.pause_max).await;
@@ -53,12 +53,12 @@ impl<T> Writer<T> {
         sent.is_ok()
     }
 
-    /// Adds the item if there is room now.
+    /// Adds the item unless the queue is full.
     pub fn try_send(&self, item: T) {
         let _ = self.items.try_send(item);
     }
 
-    /// Waits until the answer has ended.
+    /// Waits until the response has ended.
     pub async fn closed(&self) {
         self.items.closed().await;
     }

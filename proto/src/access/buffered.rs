@@ -1,5 +1,5 @@
-//! HTTP bodies of calls with one answer: a request's can be sent again, and a response's is kept with the
-//! room that it takes.
+//! Buffered HTTP bodies of unary calls: a request's can be replayed, and a response's holds permits
+//! for the memory that it uses.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use crate::Error;
 use crate::response_queue::{ResponseStream, response_channel};
 
 /// Maximum size of a request that is copied, bytes. A longer one, such as a large dry run, is refused at
-/// once if there is no room for its answer.
+/// once if its response exceeds the memory budget.
 const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// Copy of a request's data; `None` if it is too long.
@@ -107,34 +107,34 @@ impl BufferedResponse {
         data.map(Bytes::len).sum()
     }
 
-    /// Returns the response, whose data have their place until they have gone.
-    pub fn into_response(self, mut place: OwnedSemaphorePermit) -> Response<Body> {
+    /// Returns the response, which holds the permits until its data is sent.
+    pub fn into_response(self, mut permit: OwnedSemaphorePermit) -> Response<Body> {
         let frames = self.frames.into_iter().map(|frame| {
             frame.map_data(|data| {
-                let place = place.split(data.len());
-                bytes_with_guard(data, place)
+                let permit = permit.split(data.len());
+                bytes_with_guard(data, permit)
             })
         });
         Response::from_parts(self.head, Body::new(BufferedBody(frames.collect())))
     }
 }
 
-/// Returns the response in pieces of a size, each with its part of the place. What the connection has not
+/// Returns the response in pieces of a size, each with its share of the permits. What the connection has not
 /// taken yet is dropped if the reader takes nothing for `pause`.
 pub(super) fn chunked_response(
-    answer: BufferedResponse,
-    mut place: OwnedSemaphorePermit,
+    response: BufferedResponse,
+    mut permit: OwnedSemaphorePermit,
     size: usize,
     pause: Duration,
 ) -> Response<Body> {
-    let BufferedResponse { head, frames } = answer;
+    let BufferedResponse { head, frames } = response;
     let mut pieces = Vec::new();
     for frame in frames {
         match frame.into_data() {
-            // Copies, because slices would keep all of the answer until the last of them has gone.
+            // Copies, because slices would keep all of the response until the last one is sent.
             Ok(data) => pieces.extend(data.chunks(size).map(|piece| {
-                let place = place.split(piece.len());
-                Frame::data(bytes_with_guard(Bytes::copy_from_slice(piece), place))
+                let permit = permit.split(piece.len());
+                Frame::data(bytes_with_guard(Bytes::copy_from_slice(piece), permit))
             })),
             Err(trailers) => pieces.push(trailers),
         }
@@ -154,7 +154,7 @@ pub(super) fn chunked_response(
     Response::from_parts(head, Body::new(pieces))
 }
 
-/// Body of a long answer.
+/// Body of a long response.
 struct ChunkedBody {
     waiting: ResponseStream<Frame<Bytes>>,
     ended: bool,
@@ -184,7 +184,7 @@ impl http_body::Body for ChunkedBody {
     }
 }
 
-/// Returns the end of an answer that was dropped.
+/// Returns the end of a response that was dropped.
 fn dropped_response_trailers() -> Result<Frame<Bytes>, Status> {
     let error = Error::timeout("the response was dropped because it was not read in time")
         .hint("retry, and read the response without delay");
@@ -203,12 +203,12 @@ mod tests {
     async fn long_response_keeps_only_unsent_chunks() {
         let kept = Arc::new(());
         let data = bytes_with_guard(Bytes::from(vec![7; 100]), kept.clone());
-        let answer = Response::new(Body::new(BufferedBody([Frame::data(data)].into())));
-        let answer = BufferedResponse::collect(answer).await;
-        let room = Arc::new(Semaphore::new(100));
-        let place = room.clone().try_acquire_many_owned(100).unwrap();
-        let _unread = chunked_response(answer, place, 10, Duration::from_secs(60));
+        let response = Response::new(Body::new(BufferedBody([Frame::data(data)].into())));
+        let response = BufferedResponse::collect(response).await;
+        let budget = Arc::new(Semaphore::new(100));
+        let permit = budget.clone().try_acquire_many_owned(100).unwrap();
+        let _unread = chunked_response(response, permit, 10, Duration::from_secs(60));
         assert_eq!(Arc::strong_count(&kept), 1, "its data were copied");
-        assert_eq!(room.available_permits(), 0, "the copies take its room");
+        assert_eq!(budget.available_permits(), 0, "the copies hold its permits");
     }
 }

@@ -21,7 +21,7 @@ use crate::{Error, Result};
 /// Function that refuses certificates for all methods, such as that of a removed node.
 type CertificateFilter = Arc<dyn Fn(&Peer) -> Result<()> + Send + Sync>;
 
-/// Checks each call against [`super::METHODS`] before its body is read, and limits the answers that a
+/// Checks each call against [`super::METHODS`] before its body is read, and limits the responses that a
 /// caller leaves unread. Clones share their counts.
 #[derive(Clone)]
 pub struct AccessLayer {
@@ -33,7 +33,7 @@ pub struct AccessLayer {
 /// Limits of a caller that a call counts towards.
 struct CallLimits {
     open: InFlightCallGuard,
-    room: Option<MethodMemoryBudget>,
+    budget: Option<MethodMemoryBudget>,
 }
 
 impl AccessLayer {
@@ -67,8 +67,8 @@ impl AccessLayer {
             return Ok((method, None));
         }
         let open = self.usage.begin_call(method, &caller, Instant::now())?;
-        let room = self.unread.budget_for(method, &caller);
-        Ok((method, Some(CallLimits { open, room })))
+        let budget = self.unread.budget_for(method, &caller);
+        Ok((method, Some(CallLimits { open, budget })))
     }
 }
 
@@ -111,7 +111,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (method, counts) = match self.access.admit(&request) {
+        let (method, limits) = match self.access.admit(&request) {
             Ok(admitted) => admitted,
             Err(error) => {
                 let refused = Status::from(error).into_http();
@@ -119,19 +119,19 @@ where
             }
         };
         let request = request.map(|body| Body::new(LimitedBody::new(body, method)));
-        let Some(CallLimits { open, room }) = counts else {
+        let Some(CallLimits { open, budget }) = limits else {
             return Box::pin(self.inner.call(request));
         };
-        let answer: Self::Future = match room {
+        let future: Self::Future = match budget {
             None => Box::pin(self.inner.call(request)),
-            Some(room) => {
-                let answer = room.respond(self.inner.clone(), request);
-                Box::pin(async { Ok(answer.await) })
+            Some(budget) => {
+                let future = budget.respond(self.inner.clone(), request);
+                Box::pin(async { Ok(future.await) })
             }
         };
         let open = Arc::new(open);
         Box::pin(async move {
-            let response = answer.await?;
+            let response = future.await?;
             Ok(response.map(|body| attach_call_guard(body, open)))
         })
     }

@@ -1,8 +1,8 @@
-//! Bounds the memory for answers that their callers have not read.
+//! Bounds the memory for responses that their callers have not read.
 //!
-//! Over HTTP/2, a client can make thousands of calls and read none of the answers. So each caller has
-//! limited room for them, which they take until they have gone to the connection. A read that finds no
-//! room drops its answer, and makes it again when there is some. A write takes its room before it begins.
+//! Over HTTP/2, a client can make thousands of calls and read none of the responses. So each caller has
+//! a memory budget, which its responses use until the connection has sent them. A read that exceeds
+//! the budget drops its response, and runs again once memory is free. A write reserves memory first.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -22,8 +22,8 @@ use crate::shares::KeyedSemaphores;
 use crate::transport::Caller;
 use crate::{Code, Error};
 
-/// Reads with one answer that grows with the swarm, or is as large as an object. They change nothing,
-/// so they may be made again.
+/// Reads with one response that grows with the swarm, or is as large as an object. They change nothing,
+/// so they may be repeated.
 const READS: &[&str] = &[
     "/skep.v1.Control/Check",
     "/skep.v1.Control/CheckNetworks",
@@ -33,7 +33,7 @@ const READS: &[&str] = &[
     "/skep.v1.Control/Load",
     "/skep.v1.Control/Plan",
 ];
-/// Write whose answer has the changed object. It cannot be made again.
+/// Write whose response has the changed object. It cannot be repeated.
 const WRITE: &str = "/skep.v1.Control/Write";
 
 const LIMITS: ResponseLimits = ResponseLimits {
@@ -46,25 +46,25 @@ const LIMITS: ResponseLimits = ResponseLimits {
     pause: Duration::from_secs(60),
 };
 
-/// Limits on the answers of one caller.
+/// Limits on the responses of one caller.
 #[derive(Debug, Clone, Copy)]
 struct ResponseLimits {
-    /// Maximum size of a short answer, bytes. Short ones have room of their own, so as not to wait for
-    /// long ones.
+    /// Maximum size of a short response, bytes. Short ones have their own budget, so that they do
+    /// not wait for long ones.
     short_bytes_max: usize,
-    /// Room for short answers, for long ones, and for those of writes, bytes.
+    /// Budgets for short responses, for long ones, and for those of writes, bytes.
     short: usize,
     long: usize,
     writes: usize,
-    /// Room that each write takes before it begins, bytes: enough for nearly every object.
+    /// Memory that each write reserves before it begins, bytes: enough for nearly every object.
     write: usize,
-    /// Maximum wait for room.
+    /// Maximum wait for free memory.
     wait: Duration,
-    /// Maximum time in which a reader takes nothing of a long answer, which is dropped then.
+    /// Maximum time in which a reader takes nothing of a long response, which is dropped then.
     pause: Duration,
 }
 
-/// Room for the answers of all callers.
+/// Budgets for the responses of all callers.
 #[derive(Debug)]
 pub(super) struct ResponseMemoryBudgets {
     limits: ResponseLimits,
@@ -89,7 +89,7 @@ impl ResponseMemoryBudgets {
         }
     }
 
-    /// Returns the caller's room for answers of `method`; `None` if they need none, because they are
+    /// Returns the caller's budget for responses of `method`; `None` if they need none, because they are
     /// small, or streams with limits of their own.
     pub fn budget_for(&self, method: &Method, caller: &Caller) -> Option<MethodMemoryBudget> {
         let Caller::Certified(peer, _) = caller else {
@@ -117,7 +117,7 @@ impl ResponseMemoryBudgets {
     }
 }
 
-/// Room of one caller for answers of one kind.
+/// Budget of one caller for responses of one kind.
 #[derive(Debug, Clone)]
 struct CallerMemoryBudget {
     free: Arc<Semaphore>,
@@ -130,7 +130,7 @@ impl CallerMemoryBudget {
         Self { free, bytes }
     }
 
-    /// Returns the permits for an answer. One that is larger than the whole room takes all of it.
+    /// Returns the permits for a response. One that is larger than the whole budget takes all of it.
     fn permits_for_bytes(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX)
     }
@@ -141,17 +141,17 @@ impl CallerMemoryBudget {
             .ok()
     }
 
-    async fn acquire(&self, bytes: usize, give_up_at: Instant) -> Option<OwnedSemaphorePermit> {
-        if Instant::now() >= give_up_at {
+    async fn acquire(&self, bytes: usize, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        if Instant::now() >= deadline {
             return None;
         }
         let free = self.free.clone();
-        let place = free.acquire_many_owned(self.permits_for_bytes(bytes));
-        timeout_at(give_up_at, place).await.ok()?.ok()
+        let permit = free.acquire_many_owned(self.permits_for_bytes(bytes));
+        timeout_at(deadline, permit).await.ok()?.ok()
     }
 }
 
-/// Room of one caller for answers of one method.
+/// Budget of one caller for responses of one method.
 #[derive(Debug)]
 pub(super) struct MethodMemoryBudget {
     name: String,
@@ -162,7 +162,7 @@ pub(super) struct MethodMemoryBudget {
 }
 
 impl MethodMemoryBudget {
-    /// Calls the service, and returns its answer once there is room for it, or an error.
+    /// Calls the service, and returns its response once it fits the budget, or an error.
     pub async fn respond<S>(self, service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
@@ -182,49 +182,50 @@ impl MethodMemoryBudget {
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
-        let give_up_at = Instant::now() + self.limits.wait;
-        let Some(mut place) = self.long.acquire(self.limits.write, give_up_at).await else {
+        let deadline = Instant::now() + self.limits.wait;
+        let Some(mut permit) = self.long.acquire(self.limits.write, deadline).await else {
             // Clients may try again elsewhere, because nothing was written.
             let why =
                 "has too many concurrent writes or unread responses: this change was not applied";
             return self.error_response(Code::Unavailable, why);
         };
-        let answer = BufferedResponse::collect(call_service(&mut service, request).await).await;
-        let needed = place.split(answer.size_bytes());
-        self.attach_permit(answer, needed.unwrap_or(place))
+        let response = BufferedResponse::collect(call_service(&mut service, request).await).await;
+        let needed = permit.split(response.size_bytes());
+        self.attach_permit(response, needed.unwrap_or(permit))
     }
 
     async fn respond_to_read_call<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
-        let give_up_at = Instant::now() + self.limits.wait;
+        let deadline = Instant::now() + self.limits.wait;
         let (head, body) = request.into_parts();
         let (mut body, copy) = RequestBodyRecorder::record(body);
         let mut waited: Option<OwnedSemaphorePermit> = None;
         loop {
             let request = Request::from_parts(head.clone(), body);
-            let answer = BufferedResponse::collect(call_service(&mut service, request).await).await;
-            let bytes = answer.size_bytes();
+            let response =
+                BufferedResponse::collect(call_service(&mut service, request).await).await;
+            let bytes = response.size_bytes();
             let budget = if bytes > self.limits.short_bytes_max {
                 &self.long
             } else {
                 &self.short
             };
-            let place = match waited.take() {
-                // `None` if the answer has grown by more than there is room for.
-                Some(mut place) => place.split(bytes.min(budget.bytes)),
+            let permit = match waited.take() {
+                // `None` if the response has grown by more than was reserved.
+                Some(mut permit) => permit.split(bytes.min(budget.bytes)),
                 None => budget.try_acquire(bytes),
             };
-            if let Some(place) = place {
-                return self.attach_permit(answer, place);
+            if let Some(permit) = permit {
+                return self.attach_permit(response, permit);
             }
             // Nothing is kept while the call waits.
-            drop(answer);
+            drop(response);
             let again = copy.replay_body();
             if again.is_some() {
-                // A little more, because the answer may grow until it is made again.
-                waited = budget.acquire(bytes + bytes / 8, give_up_at).await;
+                // A little more, because the response may grow before the call is repeated.
+                waited = budget.acquire(bytes + bytes / 8, deadline).await;
             }
             body = match again {
                 Some(again) if waited.is_some() => again,
@@ -236,17 +237,17 @@ impl MethodMemoryBudget {
         }
     }
 
-    /// Returns the response, whose data have their places until they have gone.
+    /// Returns the response, which holds the permits until its data is sent.
     fn attach_permit(
         &self,
-        answer: BufferedResponse,
-        place: OwnedSemaphorePermit,
+        response: BufferedResponse,
+        permit: OwnedSemaphorePermit,
     ) -> Response<Body> {
         let short_bytes_max = self.limits.short_bytes_max;
-        if answer.size_bytes() > short_bytes_max {
-            chunked_response(answer, place, short_bytes_max, self.limits.pause)
+        if response.size_bytes() > short_bytes_max {
+            chunked_response(response, permit, short_bytes_max, self.limits.pause)
         } else {
-            answer.into_response(place)
+            response.into_response(permit)
         }
     }
 

@@ -28,7 +28,7 @@ const CERTIFIED_MAX: usize = 1_024;
 /// Time for a client's first message while many other clients wait.
 const GRACE: Duration = Duration::from_secs(1);
 /// Polling interval for the rest of a message that has arrived in part.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const PEEK_INTERVAL: Duration = Duration::from_millis(50);
 /// First byte of a TLS handshake record, and length of the record's header.
 const HANDSHAKE: u8 = 22;
 const HEADER_BYTES: usize = 5;
@@ -46,8 +46,8 @@ pub(super) struct AdmissionControl {
     silent_of: KeyedSemaphores<IpAddr>,
     handshakes: Semaphore,
     handshakes_of: KeyedSemaphores<IpAddr>,
-    strangers: Arc<Semaphore>,
-    strangers_of: KeyedSemaphores<IpAddr>,
+    anonymous: Arc<Semaphore>,
+    anonymous_of: KeyedSemaphores<IpAddr>,
     certified_of: KeyedSemaphores<String>,
 }
 
@@ -65,8 +65,8 @@ impl AdmissionControl {
             silent_of: KeyedSemaphores::new(options.pending_max / 8),
             handshakes: Semaphore::new(options.handshakes_max),
             handshakes_of: KeyedSemaphores::new(options.handshakes_max / 2),
-            strangers: Arc::new(Semaphore::new(options.strangers_max)),
-            strangers_of: KeyedSemaphores::new(options.strangers_max / 4),
+            anonymous: Arc::new(Semaphore::new(options.strangers_max)),
+            anonymous_of: KeyedSemaphores::new(options.strangers_max / 4),
             certified_of: KeyedSemaphores::new(CERTIFIED_MAX),
             options,
         }
@@ -106,7 +106,7 @@ impl AdmissionControl {
         remote: SocketAddr,
         source: IpAddr,
     ) -> Option<TlsConnection> {
-        let Some(turn) = self.acquire_handshake_slot(&tcp, source).await else {
+        let Some(slot) = self.acquire_handshake_slot(&tcp, source).await else {
             tracing::debug!(%remote, "client disconnected or timed out before the handshake");
             return None;
         };
@@ -122,7 +122,7 @@ impl AdmissionControl {
                 return None;
             }
         };
-        drop(turn);
+        drop(slot);
         let info = peer_info(&stream, remote);
         if info.peer.as_ref().is_some_and(has_expired) {
             // A full handshake rejects an expired certificate, but a resumed session does not check
@@ -130,25 +130,26 @@ impl AdmissionControl {
             tracing::debug!(%remote, "rejected a connection: the client certificate has expired");
             return None;
         }
-        let (stranger, places) = match &info.peer {
+        let (anonymous, permits) = match &info.peer {
             Some(peer) => (None, self.admit_with_certificate(peer)?),
             None => {
-                let places = timeout(self.options.turn_timeout, self.admit_anonymous(source)).await;
-                let Ok(Some(places)) = places else {
+                let permits =
+                    timeout(self.options.turn_timeout, self.admit_anonymous(source)).await;
+                let Ok(Some(permits)) = permits else {
                     tracing::debug!(%remote, "rejected a connection: too many clients without a certificate");
                     return None;
                 };
                 let timeouts = AnonymousTimeouts::new(self.options.stranger_timeout);
-                (Some(timeouts), places)
+                (Some(timeouts), permits)
             }
         };
         let connection = TlsConnection {
             stream,
             info,
-            stranger,
-            _places: places,
+            anonymous,
+            _permits: permits,
         };
-        // Only contexts get HTTP: the gRPC server refuses such requests of nodes and strangers.
+        // Only contexts get HTTP: the gRPC server refuses such requests of nodes and anonymous clients.
         match (http, connection.info.peer.clone()) {
             (Some(http), Some(peer)) if peer.role.context_role().is_some() => {
                 // A user timeout would disconnect a person who reads logs in a pager.
@@ -181,18 +182,18 @@ impl AdmissionControl {
     /// handshake slot. `None` if it does not come in time. The timeout is shorter if many
     /// clients are silent, above all on this address, because a working client sends at once.
     async fn wait_for_hello(&self, tcp: &Stream, source: IpAddr) -> Option<()> {
-        let place = self.silent_of.semaphore_for(source).try_acquire_owned();
-        let step = if place.is_ok() { GRACE } else { GRACE / 4 };
+        let permit = self.silent_of.semaphore_for(source).try_acquire_owned();
+        let step = if permit.is_ok() { GRACE } else { GRACE / 4 };
         let began = Instant::now();
-        let greeting = peek_client_hello(tcp);
-        tokio::pin!(greeting);
+        let hello = peek_client_hello(tcp);
+        tokio::pin!(hello);
         loop {
-            if let Ok(greeted) = timeout(step, &mut greeting).await {
-                return greeted;
+            if let Ok(received) = timeout(step, &mut hello).await {
+                return received;
             }
             let is_crowded = self.pending.available_permits() < self.options.pending_max / 4;
             let is_late = began.elapsed() >= self.options.handshake_timeout;
-            if place.is_err() || is_crowded || is_late {
+            if permit.is_err() || is_crowded || is_late {
                 return None;
             }
         }
@@ -204,22 +205,22 @@ impl AdmissionControl {
         tcp: &Stream,
         source: IpAddr,
     ) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
-        let turn = async {
+        let slot = async {
             let share = self.handshakes_of.semaphore_for(source);
             let share = share.acquire_owned().await.ok()?;
             Some((share, self.handshakes.acquire().await.ok()?))
         };
-        let turn = timeout(self.options.turn_timeout, turn).await.ok()??;
+        let slot = timeout(self.options.turn_timeout, slot).await.ok()??;
         // A client that has closed the connection meanwhile needs no handshake.
-        (!tcp.is_closed_by_peer().await).then_some(turn)
+        (!tcp.is_closed_by_peer().await).then_some(slot)
     }
 
     /// Waits until the limits admit another client without a certificate.
     async fn admit_anonymous(&self, source: IpAddr) -> Option<Vec<OwnedSemaphorePermit>> {
-        let share = self.strangers_of.semaphore_for(source);
+        let share = self.anonymous_of.semaphore_for(source);
         let share = share.acquire_owned().await.ok()?;
-        let place = self.strangers.clone().acquire_owned().await.ok()?;
-        Some(vec![share, place])
+        let permit = self.anonymous.clone().acquire_owned().await.ok()?;
+        Some(vec![share, permit])
     }
 
     /// Counts a connection with this certificate; `None` if it has too many.
@@ -229,14 +230,14 @@ impl AdmissionControl {
             return Some(Vec::new());
         }
         let share = self.certified_of.semaphore_for(peer.node_id.clone());
-        let Ok(place) = share.try_acquire_owned() else {
+        let Ok(permit) = share.try_acquire_owned() else {
             tracing::info!(
                 name = peer.node_id,
                 "rejected a connection: too many connections use the same certificate"
             );
             return None;
         };
-        Some(vec![place])
+        Some(vec![permit])
     }
 }
 
@@ -258,7 +259,7 @@ async fn peek_client_hello(tcp: &Stream) -> Option<()> {
                 return Some(());
             }
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(PEEK_INTERVAL).await;
     }
 }
 

@@ -27,18 +27,18 @@ fn verify_with_skew<T>(
     mut now: UnixTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut said = verify(now);
+    let mut result = verify(now);
     for _ in 0..CHAIN_MAX {
-        match said {
+        match result {
             Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
                 not_before,
                 ..
             })) if not_before > now => now = not_before,
-            said => return said,
+            result => return result,
         }
-        said = verify(now);
+        result = verify(now);
     }
-    said
+    result
 }
 
 /// Implements the checks of handshake signatures by those of the wrapped verifier.

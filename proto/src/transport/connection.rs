@@ -22,9 +22,9 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 pub struct TlsConnection {
     pub(super) stream: TlsStream<Stream>,
     pub(super) info: PeerInfo,
-    pub(super) stranger: Option<AnonymousTimeouts>,
+    pub(super) anonymous: Option<AnonymousTimeouts>,
     /// Semaphore permits that count the connection for as long as it is open.
-    pub(super) _places: Vec<OwnedSemaphorePermit>,
+    pub(super) _permits: Vec<OwnedSemaphorePermit>,
 }
 
 /// Time limits on the connection of a client without a certificate.
@@ -70,15 +70,15 @@ impl AsyncRead for TlsConnection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        let Some(stranger) = &mut this.stranger else {
+        let Some(anonymous) = &mut this.anonymous else {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
         };
-        if stranger.has_timed_out(cx) {
+        if anonymous.has_timed_out(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         let read = Pin::new(&mut this.stream).poll_read(cx, buf);
         if read.is_ready() {
-            stranger.record_activity();
+            anonymous.record_activity();
         }
         read
     }

@@ -116,10 +116,10 @@ impl Connector {
         let config = self.trust.client_config(&self.addr);
         let config = config.map_err(io::Error::other)?;
         let name = match self.options.node_id {
-            Some(node_id) => ServerName::try_from(node_id).map_err(io::Error::other)?,
-            None => ServerName::try_from(PeerRole::Manager.organizational_unit())
-                .map_err(io::Error::other)?,
+            Some(node_id) => ServerName::try_from(node_id),
+            None => ServerName::try_from(PeerRole::Manager.organizational_unit()),
         };
+        let name = name.map_err(io::Error::other)?;
         let limit = self.options.connect_timeout;
         let late = |limit: Duration, what: &str| {
             let text = format!("no response within {limit:?}, {what}");

@@ -59,8 +59,8 @@ impl RequestOrigin {
     pub fn from_request<T>(request: &Request<T>) -> Self {
         let extensions = request.extensions();
         let inside = extensions.get::<InProcessRequestMarker>().is_some();
-        if let Some(behalf) = extensions.get::<DelegatedCaller>().filter(|_| inside) {
-            return behalf.origin.clone();
+        if let Some(delegated) = extensions.get::<DelegatedCaller>().filter(|_| inside) {
+            return delegated.origin.clone();
         }
         let mut origin = match caller(request) {
             Ok(Caller::Certified(peer, from)) => Self {
@@ -106,7 +106,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             not_after_ns: i64::MAX,
         };
-        let behalf = DelegatedCaller {
+        let delegated = DelegatedCaller {
             caller: Caller::Local,
             origin: RequestOrigin::local(Some(0), "docker"),
         };
@@ -116,7 +116,7 @@ mod tests {
             remote: from,
         };
         request.extensions_mut().insert(info);
-        request.extensions_mut().insert(behalf.clone());
+        request.extensions_mut().insert(delegated.clone());
         assert_eq!(caller(&request), Ok(Caller::Certified(peer, from)));
         let origin = RequestOrigin::from_request(&request);
         assert_eq!((origin.user.as_str(), origin.via.as_str()), ("ann", "skep"));
@@ -126,10 +126,10 @@ mod tests {
         request.extensions_mut().insert(InProcessRequestMarker);
         assert_eq!(RequestOrigin::from_request(&request).via, "daemon");
         assert!(RequestOrigin::from_request(&request).is_daemon());
-        request.extensions_mut().insert(behalf.clone());
+        request.extensions_mut().insert(delegated.clone());
         assert!(!RequestOrigin::from_request(&request).is_daemon());
         assert_eq!(caller(&request), Ok(Caller::Local));
-        assert_eq!(RequestOrigin::from_request(&request), behalf.origin);
+        assert_eq!(RequestOrigin::from_request(&request), delegated.origin);
     }
 
     #[test]

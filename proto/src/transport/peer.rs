@@ -186,8 +186,8 @@ pub(crate) fn caller_from_extensions(extensions: &http::Extensions) -> Result<Ca
         });
     }
     if extensions.get::<InProcessRequestMarker>().is_some() {
-        let behalf = extensions.get::<DelegatedCaller>();
-        return Ok(behalf.map_or(Caller::Local, |behalf| behalf.caller.clone()));
+        let delegated = extensions.get::<DelegatedCaller>();
+        return Ok(delegated.map_or(Caller::Local, |delegated| delegated.caller.clone()));
     }
     #[cfg(unix)]
     if extensions.get::<UdsConnectInfo>().is_some() {

@@ -74,13 +74,13 @@ pub fn accept_with_options(
     options: AcceptOptions,
 ) -> ReceiverStream<io::Result<TlsConnection>> {
     let (sender, connections) = mpsc::channel(READY_MAX);
-    let ways = RoleChannels {
+    let channels = RoleChannels {
         managers: sender.clone(),
         members: sender.clone(),
         strangers: sender,
     };
     let admission = AdmissionControl::new(credentials, options, None);
-    accept_loop(listener.into(), admission, ways, Handle::current());
+    accept_loop(listener.into(), admission, channels, Handle::current());
     ReceiverStream::new(connections)
 }
 
@@ -94,13 +94,13 @@ pub fn accept_managers_separately(
 ) -> [ReceiverStream<io::Result<TlsConnection>>; 2] {
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (others, of_others) = mpsc::channel(READY_MAX);
-    let ways = RoleChannels {
+    let channels = RoleChannels {
         managers,
         members: others.clone(),
         strangers: others,
     };
     let admission = AdmissionControl::new(credentials, options, None);
-    accept_loop(listener.into(), admission, ways, threads);
+    accept_loop(listener.into(), admission, channels, threads);
     [of_managers, of_others].map(ReceiverStream::new)
 }
 
@@ -139,12 +139,12 @@ pub fn accept_by_role_on_listener(
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (members, of_members) = mpsc::channel(READY_MAX);
     let (strangers, of_strangers) = mpsc::channel(READY_MAX);
-    let ways = RoleChannels {
+    let channels = RoleChannels {
         managers,
         members,
         strangers,
     };
-    accept_loop(listener, admission, ways, threads);
+    accept_loop(listener, admission, channels, threads);
     IncomingByRole {
         managers: ReceiverStream::new(of_managers),
         members: ReceiverStream::new(of_members),
@@ -162,12 +162,12 @@ struct RoleChannels {
 
 impl RoleChannels {
     async fn route(self, connection: TlsConnection) {
-        let way = match connection.info.peer.as_ref().map(|peer| peer.role) {
+        let channel = match connection.info.peer.as_ref().map(|peer| peer.role) {
             Some(PeerRole::Manager) => self.managers,
             Some(_) => self.members,
             None => self.strangers,
         };
-        let _ = way.send(Ok(connection)).await;
+        let _ = channel.send(Ok(connection)).await;
     }
 
     /// Waits until the receiver of one channel is dropped.
@@ -180,32 +180,35 @@ impl RoleChannels {
     }
 }
 
-/// Accepts connections until the receiver of a channel in `ways` is dropped.
+/// Accepts connections until the receiver of one of the `channels` is dropped.
 fn accept_loop(
     listener: Listener,
     admission: AdmissionControl,
-    ways: RoleChannels,
+    channels: RoleChannels,
     threads: Handle,
 ) {
-    let door = Arc::new(admission);
+    let admission = Arc::new(admission);
     tokio::spawn(async move {
         loop {
-            let next = async { (door.acquire_accept_permit().await, listener.accept().await) };
-            let (place, accepted) = tokio::select! {
+            let next = async {
+                let permit = admission.acquire_accept_permit().await;
+                (permit, listener.accept().await)
+            };
+            let (permit, accepted) = tokio::select! {
                 next = next => next,
-                () = ways.closed() => return,
+                () = channels.closed() => return,
             };
             match accepted {
                 Ok((tcp, remote)) => {
-                    let Some(share) = door.acquire_address_permit(remote) else {
+                    let Some(share) = admission.acquire_address_permit(remote) else {
                         tracing::debug!(%remote, "rejected a connection: too many connections from this address");
                         continue;
                     };
-                    let (door, ways) = (door.clone(), ways.clone());
+                    let (admission, channels) = (admission.clone(), channels.clone());
                     threads.spawn(async move {
-                        let _pending = (place, share);
-                        if let Some(connection) = door.admit(tcp, remote).await {
-                            ways.route(connection).await;
+                        let _pending = (permit, share);
+                        if let Some(connection) = admission.admit(tcp, remote).await {
+                            channels.route(connection).await;
                         }
                     });
                 }
