@@ -75,6 +75,16 @@ impl Error {
         self
     }
 
+    /// Sets the object that the error is about, unless it names one already.
+    #[must_use]
+    pub fn or_on(self, object: impl Into<String>) -> Self {
+        if self.object.is_empty() {
+            self.on(object)
+        } else {
+            self
+        }
+    }
+
     /// Sets the field that the error is about.
     #[must_use]
     pub fn at(mut self, field: impl Into<String>) -> Self {

@@ -82,8 +82,9 @@ pub fn bytes(bytes: i64) -> String {
 
 /// Formats billionths of a CPU: `0.5` for 500000000.
 pub fn cpus(nano: i64) -> String {
-    let (whole, rest) = (nano / SECOND_NS, (nano % SECOND_NS).unsigned_abs());
-    let text = format!("{whole}.{rest:09}");
+    let sign = if nano < 0 { "-" } else { "" };
+    let (whole, rest) = ((nano / SECOND_NS).abs(), (nano % SECOND_NS).abs());
+    let text = format!("{sign}{whole}.{rest:09}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
@@ -178,6 +179,7 @@ mod tests {
         assert_eq!(bytes(512 << 20), "512MiB");
         assert_eq!(bytes(8_321_499_136), "7.75GiB");
         assert_eq!(cpus(500_000_000), "0.5");
+        assert_eq!(cpus(-500_000_000), "-0.5");
         assert_eq!(cpus(4_000_000_000), "4");
     }
 

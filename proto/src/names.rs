@@ -3,9 +3,9 @@
 pub use crate::compat::names::*;
 use crate::v1::{
     Availability, CompanionKind, Concurrency, Condition, ContextRole, EndpointMode, FailureAction,
-    Kind, MissedRuns, NodeState, PlacementStrategy, PortMode, PortProtocol, Reachability,
-    RestartCondition, Role, TaskState, UpdateOrder, VolumeKind, WhenBack, planned_task,
-    update_status, volume_copy,
+    Kind, MissedRuns, MountType, NodeState, PlacementStrategy, PortMode, PortProtocol,
+    Reachability, RestartCondition, Role, TaskState, UpdateOrder, VolumeKind, WhenBack, app_armor,
+    planned_task, seccomp, update_status, volume_copy,
 };
 
 /// Docker's label for the stack's name, on services, secrets and configs.
@@ -118,6 +118,9 @@ words! {
     EndpointMode { Vip => "vip", Dnsrr => "dnsrr" }
     PortMode { Ingress => "ingress", Host => "host" }
     PortProtocol { Tcp => "tcp", Udp => "udp", Sctp => "sctp" }
+    MountType { Bind => "bind", Volume => "volume", Tmpfs => "tmpfs" }
+    seccomp::Mode { Default => "default", Unconfined => "unconfined", Custom => "custom" }
+    app_armor::Mode { Default => "default", Disabled => "disabled" }
     Kind {
         Unspecified => "object", Cluster => "swarm", Node => "node", Service => "service",
         Task => "task", Secret => "secret", Config => "config", Network => "network",

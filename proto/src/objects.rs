@@ -4,9 +4,9 @@ pub use crate::compat::objects::*;
 use crate::names::STANDBY_LABEL;
 use crate::v1::{
     Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, KubeObject, Meta, Network,
-    NetworkAddress, Node, NodeDescription, NodeState, Object, PortConfig, Resources,
-    RestartHistory, Secret, Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState,
-    TaskStatus, Template, object, service_spec::Mode,
+    NetworkAddress, Node, NodeState, Object, Placement, PortConfig, Resources, RestartHistory,
+    Secret, Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState, TaskStatus, Template,
+    object, service_spec::Mode,
 };
 
 static NO_META: Meta = Meta {
@@ -54,7 +54,23 @@ macro_rules! identified {
                 Object { object: Some(object::Object::$variant(value)) }
             }
         }
-    )+};
+    )+
+        impl Object {
+            /// Returns the object's mutable metadata; `None` if there is none.
+            pub fn meta_mut(&mut self) -> Option<&mut Meta> {
+                match self.object.as_mut()? {
+                    $(object::Object::$variant(inner) => inner.meta.as_mut()),+
+                }
+            }
+
+            /// Returns the object as [`Identified`], which all kinds implement.
+            pub fn as_identified(&self) -> Option<&dyn Identified> {
+                match self.object.as_ref()? {
+                    $(object::Object::$variant(inner) => Some(inner as &dyn Identified)),+
+                }
+            }
+        }
+    };
 }
 
 // Each type, with its variant of `Object` and its kind.
@@ -200,9 +216,8 @@ impl Service {
 
     /// Returns the published ports; until the managers have assigned them, those of the spec.
     pub fn published_ports(&self) -> &[PortConfig] {
-        let endpoint = self.spec.as_ref().and_then(|s| s.endpoint.as_ref());
-        match (self.ports.as_slice(), endpoint) {
-            ([], Some(endpoint)) => &endpoint.ports,
+        match (self.ports.as_slice(), &self.spec) {
+            ([], Some(spec)) => spec.ports(),
             (ports, _) => ports,
         }
     }
@@ -309,6 +324,16 @@ impl ServiceSpec {
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.task.as_ref().and_then(|t| t.container.as_ref())
     }
+
+    /// Returns the placement rules of the service's tasks, if any.
+    pub fn placement(&self) -> Option<&Placement> {
+        self.task.as_ref()?.placement.as_ref()
+    }
+
+    /// Returns the ports that the spec publishes.
+    pub fn ports(&self) -> &[PortConfig] {
+        self.endpoint.as_ref().map_or(&[], |e| e.ports.as_slice())
+    }
 }
 
 impl TaskSpec {
@@ -361,10 +386,8 @@ impl Node {
 
     /// Returns the total resources of the node, used or not.
     pub fn capacity(&self) -> &Resources {
-        self.description
-            .as_ref()
-            .and_then(|d: &NodeDescription| d.resources.as_ref())
-            .unwrap_or(&NO_RESOURCES)
+        let resources = self.description.as_ref().and_then(|d| d.resources.as_ref());
+        resources.unwrap_or(&NO_RESOURCES)
     }
 }
 
@@ -377,35 +400,5 @@ impl Object {
     /// Returns the object's id; empty for an empty message.
     pub fn id(&self) -> &str {
         self.as_identified().map_or("", Identified::id)
-    }
-
-    /// Returns the object's mutable metadata; `None` if there is none.
-    pub fn meta_mut(&mut self) -> Option<&mut Meta> {
-        match self.object.as_mut()? {
-            object::Object::Cluster(c) => c.meta.as_mut(),
-            object::Object::Node(n) => n.meta.as_mut(),
-            object::Object::Service(s) => s.meta.as_mut(),
-            object::Object::Task(t) => t.meta.as_mut(),
-            object::Object::Secret(s) => s.meta.as_mut(),
-            object::Object::Config(c) => c.meta.as_mut(),
-            object::Object::Network(n) => n.meta.as_mut(),
-            object::Object::Volume(v) => v.meta.as_mut(),
-            object::Object::KubeObject(k) => k.meta.as_mut(),
-        }
-    }
-
-    /// Returns the object as [`Identified`], which all kinds implement.
-    pub fn as_identified(&self) -> Option<&dyn Identified> {
-        self.object.as_ref().map(|o| match o {
-            object::Object::Cluster(c) => c as &dyn Identified,
-            object::Object::Node(n) => n,
-            object::Object::Service(s) => s,
-            object::Object::Task(t) => t,
-            object::Object::Secret(s) => s,
-            object::Object::Config(c) => c,
-            object::Object::Network(n) => n,
-            object::Object::Volume(v) => v,
-            object::Object::KubeObject(k) => k,
-        })
     }
 }
