@@ -102,7 +102,6 @@ impl World {
             let forgotten = self.cache_response(self.version, outcome.clone());
             applied.forgotten.extend(forgotten);
         }
-        applied.version = self.version;
         applied
     }
 
@@ -110,7 +109,6 @@ impl World {
     pub fn apply_change(&mut self, change: &Change, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
         self.apply_and_record(change, &mut applied);
-        applied.version = self.version;
         applied
     }
 
@@ -118,60 +116,49 @@ impl World {
     pub fn apply_task(&mut self, task: Task, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
         applied.changed.push(self.bump_version(task, at_ns));
-        applied.version = self.version;
         applied
     }
 
     /// Applies a transaction that consists of this task patch only.
     pub fn apply_patch(&mut self, patch: &TaskPatch, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
-        let changed = self.patch_task(patch, at_ns);
-        applied.changed.extend(changed);
-        applied.version = self.version;
+        applied.changed.extend(self.patch_task(patch, at_ns));
         applied
     }
 
     fn begin_transaction(&mut self, at_ns: i64) -> AppliedTransaction {
         self.version += 1;
         AppliedTransaction {
+            version: self.version,
             at_ns,
             ..AppliedTransaction::default()
         }
     }
 
     fn apply_and_record(&mut self, change: &Change, applied: &mut AppliedTransaction) {
-        if let Some(change::Change::Shift(shift)) = &change.change {
-            let shifted = self.shift_timestamps(shift.by_ns, applied.at_ns);
-            applied.changed.extend(shifted);
-            return;
-        }
-        let superseded = self.supersede_old_revision(change, applied.at_ns);
-        applied.changed.extend(superseded);
-        let changed = self.apply_to_tables(change, applied.at_ns);
-        applied.changed.extend(changed);
-    }
-
-    fn apply_to_tables(&mut self, change: &Change, at_ns: i64) -> Option<ObjectChange> {
-        match change.change.as_ref()? {
-            change::Change::Put(object) => self.apply_put(object, at_ns),
-            change::Change::Remove(removal) => self.apply_remove(removal),
-            change::Change::Task(patch) => self.patch_task(patch, at_ns),
-            change::Change::Node(patch) => self.patch_node(patch, at_ns),
-            change::Change::Boundary(_) => {
-                self.version += 1;
-                None
+        let (changed, at_ns) = (&mut applied.changed, applied.at_ns);
+        match &change.change {
+            Some(change::Change::Put(object)) => {
+                changed.extend(self.supersede_old_revision(object, at_ns));
+                changed.extend(self.apply_put(object, at_ns));
             }
-            // `apply_and_record` handles the shift of timestamps, because it changes many objects.
-            change::Change::Shift(_) => None,
+            Some(change::Change::Remove(removal)) => changed.extend(self.apply_remove(removal)),
+            Some(change::Change::Task(patch)) => changed.extend(self.patch_task(patch, at_ns)),
+            Some(change::Change::Node(patch)) => changed.extend(self.patch_node(patch, at_ns)),
+            Some(change::Change::Shift(shift)) => {
+                changed.extend(self.shift_timestamps(shift.by_ns, at_ns))
+            }
+            Some(change::Change::Boundary(_)) => {
+                self.version += 1;
+                applied.version = self.version;
+            }
+            None => {}
         }
     }
 
     /// Marks a secret or config as superseded when a new revision takes over its name. Done
     /// here so that the transaction need not repeat the old revision, which may be large.
-    fn supersede_old_revision(&mut self, change: &Change, at_ns: i64) -> Option<ObjectChange> {
-        let change::Change::Put(object) = change.change.as_ref()? else {
-            return None;
-        };
+    fn supersede_old_revision(&mut self, object: &Object, at_ns: i64) -> Option<ObjectChange> {
         match object.object.as_ref()? {
             object::Object::Secret(new) if new.superseded_by.is_empty() => {
                 let before = self.secret_named(new.name())?.clone();
@@ -220,41 +207,26 @@ impl World {
         })
     }
 
+    /// Stores an object with new metadata. The spec's version changes only if the spec did, or if
+    /// the object came with a newer version. Otherwise an operator's update would fail as outdated
+    /// whenever the object's progress was stored.
     fn bump_version<T: TableRow>(&mut self, mut new: T, at_ns: i64) -> ObjectChange {
-        let held = T::find_by_id(self, new.id());
-        let before = held.as_deref();
-        let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
-        let same_spec = !is_renewed && before.is_some_and(|before| before.same_spec(&new));
-        let mut meta = self.next_meta(before, new.id(), same_spec, at_ns);
-        if new.meta().owner.is_some() {
-            meta.owner.clone_from(&new.meta().owner);
-        }
-        *new.meta_mut() = Some(meta);
-        self.upsert_object(new)
-    }
-
-    /// Returns the metadata of an object to store. The spec's version changes only if
-    /// the spec did, or if the object came with a newer version. Otherwise an operator's
-    /// update would fail as outdated whenever the object's progress was stored.
-    fn next_meta<T: Identified>(
-        &self,
-        before: Option<&T>,
-        id: &str,
-        same_spec: bool,
-        at_ns: i64,
-    ) -> Meta {
-        let old = before.map(T::meta);
-        Meta {
-            id: id.to_owned(),
+        let before = T::find_by_id(self, new.id());
+        let (given, old) = (new.meta(), before.as_deref().map(T::meta));
+        let same_spec = before.as_deref().is_some_and(|b| b.same_spec(&new));
+        let meta = Meta {
+            id: given.id.clone(),
             version: match old {
-                Some(old) if same_spec => old.version,
+                Some(old) if same_spec && given.version <= old.version => old.version,
                 _ => self.version,
             },
             status_version: self.version,
             created_at_ns: old.map_or(at_ns, |m| m.created_at_ns),
             updated_at_ns: at_ns,
-            owner: old.and_then(|old| old.owner.clone()),
-        }
+            owner: given.owner.clone().or_else(|| old?.owner.clone()),
+        };
+        *new.meta_mut() = Some(meta);
+        self.upsert_object(new)
     }
 
     fn apply_remove(&mut self, removal: &Removal) -> Option<ObjectChange> {

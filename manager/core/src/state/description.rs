@@ -32,35 +32,35 @@ const KEY_BYTES: usize = 32;
 /// Returns the description as it is stored for the node with this number (0:
 /// it has none yet). Drops standalone containers that the node may not have on
 /// a network; any other value that a working node cannot report is an error.
-pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
+pub fn sanitize(world: &World, number: u32, report: &NodeDescription) -> Result<NodeDescription> {
     let at = |field: &str| format!("description.{field}");
-    check::check_max_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
-    check_name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
-    check_name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
-    if let Some(platform) = &said.platform {
+    check::check_max_count("description", "bytes", report.encoded_len(), BYTES_MAX)?;
+    check_name(&at("hostname"), &report.hostname, HOSTNAME_LEN_MAX)?;
+    check_name(&at("skep_version"), &report.skep_version, NAME_LEN_MAX)?;
+    if let Some(platform) = &report.platform {
         check_name(&at("platform.os"), &platform.os, NAME_LEN_MAX)?;
         let architecture = &platform.architecture;
         check_name(&at("platform.architecture"), architecture, NAME_LEN_MAX)?;
     }
-    let resources = said.resources.unwrap_or_default();
+    let resources = report.resources.unwrap_or_default();
     check_resource_quantity(&at("resources.nano_cpus"), resources.nano_cpus)?;
     check_resource_quantity(&at("resources.memory_bytes"), resources.memory_bytes)?;
-    check_generic_resources(&at("generic"), &said.generic)?;
-    if let Some(engine) = &said.engine {
+    check_generic_resources(&at("generic"), &report.generic)?;
+    if let Some(engine) = &report.engine {
         check_engine(&at("engine"), engine)?;
     }
-    check::check_max_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
-    for addr in &said.addrs {
+    check::check_max_count(&at("addrs"), "addresses", report.addrs.len(), ADDRS_MAX)?;
+    for addr in &report.addrs {
         check_host_addr(&at("addrs"), addr)?;
     }
-    if !said.data_addr.is_empty() {
-        check_host_addr(&at("data_addr"), &said.data_addr)?;
+    if !report.data_addr.is_empty() {
+        check_host_addr(&at("data_addr"), &report.data_addr)?;
     }
-    if u16::try_from(said.peer_port).is_err() {
-        let text = format!("{} is not a valid port", said.peer_port);
+    if u16::try_from(report.peer_port).is_err() {
+        let text = format!("{} is not a valid port", report.peer_port);
         return Err(Error::invalid(at("peer_port"), text));
     }
-    if let Some(encryption) = &said.encryption {
+    if let Some(encryption) = &report.encryption {
         for key in [&encryption.key, &encryption.next_key] {
             if !key.is_empty() && key.len() != KEY_BYTES {
                 let text = format!("a key must be {KEY_BYTES} bytes long, got {}", key.len());
@@ -70,7 +70,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         let bytes = encryption.error.len();
         check::check_max_count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
     }
-    let mut accepted = said.clone();
+    let mut accepted = report.clone();
     if !world.supports_volumes() {
         accepted.volumes = None;
     }
@@ -171,9 +171,9 @@ mod tests {
     use super::*;
 
     fn refused(change: impl FnOnce(&mut NodeDescription)) -> String {
-        let mut said = NodeDescription::default();
-        change(&mut said);
-        let error = sanitize(&World::default(), 1, &said).unwrap_err();
+        let mut report = NodeDescription::default();
+        change(&mut report);
+        let error = sanitize(&World::default(), 1, &report).unwrap_err();
         error.field
     }
 

@@ -27,36 +27,26 @@ impl World {
             outcomes: _,
             outcome_ages: _,
         } = self;
-        let mut changed = Vec::new();
-        if before.cluster != *cluster {
-            changed.push(ObjectChange::Cluster(
-                before.cluster.clone(),
-                cluster.clone(),
-            ));
-        }
-        changed.extend(diff_table(&before.nodes, nodes, ObjectChange::Node));
-        changed.extend(diff_table(&before.secrets, secrets, ObjectChange::Secret));
-        changed.extend(diff_table(&before.configs, configs, ObjectChange::Config));
         let as_configs = |old: Option<Arc<KubeObject>>, new: Option<Arc<KubeObject>>| {
             ObjectChange::Config(
                 old.as_ref().map(kube_object_as_config),
                 new.as_ref().map(kube_object_as_config),
             )
         };
-        changed.extend(diff_table(&before.kube_objects, kube_objects, as_configs));
-        changed.extend(diff_table(
-            &before.networks,
-            networks,
-            ObjectChange::Network,
-        ));
-        changed.extend(diff_table(&before.volumes, volumes, ObjectChange::Volume));
-        changed.extend(diff_table(
-            &before.services,
-            services,
-            ObjectChange::Service,
-        ));
-        changed.extend(diff_table(&before.tasks, tasks, ObjectChange::Task));
-        changed
+        let tables = [
+            diff_table(&before.nodes, nodes, ObjectChange::Node),
+            diff_table(&before.secrets, secrets, ObjectChange::Secret),
+            diff_table(&before.configs, configs, ObjectChange::Config),
+            diff_table(&before.kube_objects, kube_objects, as_configs),
+            diff_table(&before.networks, networks, ObjectChange::Network),
+            diff_table(&before.volumes, volumes, ObjectChange::Volume),
+            diff_table(&before.services, services, ObjectChange::Service),
+            diff_table(&before.tasks, tasks, ObjectChange::Task),
+        ];
+        let cluster = (before.cluster != *cluster)
+            .then(|| ObjectChange::Cluster(before.cluster.clone(), cluster.clone()));
+        let tables = tables.into_iter().flatten();
+        cluster.into_iter().chain(tables).collect()
     }
 }
 

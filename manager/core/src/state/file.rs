@@ -114,16 +114,12 @@ pub(crate) fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
 /// for a rollback to the previous one, and for tasks of older templates.
 pub fn ids_retained_by_service(service: &Service) -> BTreeSet<&str> {
     let specs = service.spec.iter().chain(&service.previous_spec);
-    let templates = service
-        .templates
-        .iter()
-        .flat_map(|t| t.task.iter().flat_map(TaskSpec::containers))
-        .flat_map(ContainerSpec::files)
-        .map(|file| file.id.as_str());
-    specs
-        .flat_map(ids_referenced_by_spec)
-        .chain(templates)
-        .collect()
+    let tasks = service.templates.iter().flat_map(|t| &t.task);
+    let files = tasks
+        .flat_map(TaskSpec::containers)
+        .flat_map(ContainerSpec::files);
+    let ids = specs.flat_map(ids_referenced_by_spec);
+    ids.chain(files.map(|file| file.id.as_str())).collect()
 }
 
 /// Returns the first reference in `spec` whose secret or config was removed.
@@ -158,12 +154,10 @@ pub fn referencing_services(world: &World, id: &str) -> BTreeSet<String> {
 
 /// Returns the secret or config with this id.
 pub fn secret_or_config_by_id(world: &World, id: &str) -> Option<(Kind, File)> {
-    let secret = world.secret(id).map(|s| (Kind::Secret, s.clone() as File));
-    secret.or_else(|| {
-        world
-            .config_or_kube_object_by_id(id)
-            .map(|c| (Kind::Config, c as File))
-    })
+    match world.secret(id) {
+        Some(secret) => Some((Kind::Secret, secret.clone() as File)),
+        None => Some((Kind::Config, world.config_or_kube_object_by_id(id)? as File)),
+    }
 }
 
 /// Returns the newest secret or config with this name, ignoring case.

@@ -46,7 +46,7 @@ pub(super) struct Index {
     /// Standalone containers on attachable networks.
     pub attached: AttachmentIndex,
     /// Addresses reserved in services' specs, and the service that reserves each.
-    pub chosen: OrdMap<u32, Id>,
+    pub reserved_by: OrdMap<u32, Id>,
     /// Reference count per (network, service): the service's
     /// tasks on the network, and the service itself.
     pub on_network: OrdMap<(Id, Id), u32>,
@@ -164,51 +164,27 @@ impl Index {
             self.service_by_name
                 .insert(service.name().to_lowercase(), service.id().into());
         }
-        let kept = |service: Option<&'_ Arc<Service>>| {
-            service.map(|s| {
-                ids_retained_by_service(s)
-                    .into_iter()
-                    .map(str::to_owned)
-                    .collect()
-            })
-        };
-        let old: BTreeSet<String> = kept(before).unwrap_or_default();
-        let new: BTreeSet<String> = kept(after).unwrap_or_default();
         let id: Id = after.or(before).map_or("", |s| s.id()).into();
-        let owner = |service: &Arc<Service>| grant_name(service.owner_stack()).to_owned();
-        let owners = (before.map(owner), after.map(owner));
-        if owners.0 != owners.1 {
-            if let Some(owner) = &owners.0 {
-                remove_id(&mut self.services_by_owner, owner, &id);
-            }
-            if let Some(owner) = owners.1 {
-                insert_id(&mut self.services_by_owner, owner, &id);
-            }
-        }
-        for file in old.difference(&new) {
-            remove_id(&mut self.services_by_file, file, &id);
-        }
-        for file in new.difference(&old) {
-            insert_id(&mut self.services_by_file, file.clone(), &id);
-        }
-        let old = before.map(|s| owned_ports(s)).unwrap_or_default();
-        let new = after.map(|s| owned_ports(s)).unwrap_or_default();
-        for port in old.difference(&new) {
-            remove_id(&mut self.publishers, port, &id);
-        }
-        for port in new.difference(&old) {
-            insert_id(&mut self.publishers, *port, &id);
-        }
+        let change = [before, after];
+        reindex_keys(&mut self.services_by_owner, &id, change, |s| {
+            BTreeSet::from([grant_name(s.owner_stack()).to_owned()])
+        });
+        reindex_keys(&mut self.services_by_file, &id, change, |s| {
+            let files = ids_retained_by_service(s);
+            files.into_iter().map(str::to_owned).collect()
+        });
+        reindex_keys(&mut self.publishers, &id, change, owned_ports);
+
         let reserved = |service: &Arc<Service>| static_addresses::reserved_addresses(service);
         let old = before.map(reserved).unwrap_or_default();
         let new = after.map(reserved).unwrap_or_default();
         for addr in old.difference(&new) {
             self.addresses.set_reserved(*addr, false);
-            self.chosen.remove(addr);
+            self.reserved_by.remove(addr);
         }
         for addr in new.difference(&old) {
             self.addresses.set_reserved(*addr, true);
-            self.chosen.insert(*addr, id.clone());
+            self.reserved_by.insert(*addr, id.clone());
         }
         let old = before.map_or(&[][..], |s| s.virtual_addresses.as_slice());
         let new = after.map_or(&[][..], |s| s.virtual_addresses.as_slice());
@@ -400,6 +376,22 @@ impl Index {
         {
             self.tasks_by_slot.remove(key);
         }
+    }
+}
+
+/// Moves a service's id from the keys that it had before a change to those that it has after it.
+fn reindex_keys<K: Ord + Clone>(
+    index: &mut OrdMap<K, OrdSet<Id>>,
+    id: &Id,
+    change: [Option<&Arc<Service>>; 2],
+    keys: fn(&Service) -> BTreeSet<K>,
+) {
+    let [old, new] = change.map(|service| service.map(|s| keys(s)).unwrap_or_default());
+    for key in old.difference(&new) {
+        remove_id(index, key, id);
+    }
+    for key in new.difference(&old) {
+        insert_id(index, key.clone(), id);
     }
 }
 

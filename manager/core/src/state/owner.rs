@@ -6,6 +6,7 @@ use skep_proto::grants::{Quota, grant_name};
 use skep_proto::v1::{ContextRole, Service, StackGrant};
 
 use super::World;
+use super::world::rows_with_ids;
 
 /// Level of the state from which it records owners, grants and what hosts use.
 const LEVEL: u32 = 3;
@@ -45,9 +46,7 @@ impl World {
         owner: &str,
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
         let ids = self.index.services_by_owner.get(grant_name(owner));
-        ids.into_iter()
-            .flatten()
-            .filter_map(|id| self.services.get(id))
+        rows_with_ids(ids, &self.services)
     }
 
     /// Returns how much of a quota the services of an owner take.

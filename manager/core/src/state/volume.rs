@@ -11,6 +11,7 @@ use skep_proto::v1::{
 
 use super::change::new_meta;
 use super::service::{current_volumes, is_tracked_volume};
+use super::world::rows_with_ids;
 use super::{Id, World};
 use crate::resolve::node_name;
 
@@ -153,8 +154,7 @@ fn lookup_via_index<'a, T>(
     key: &str,
     table: &'a OrdMap<Id, Arc<T>>,
 ) -> impl Iterator<Item = &'a Arc<T>> + use<'a, T> {
-    let ids = index.get(&Id::from(key)).into_iter().flatten();
-    ids.filter_map(|id| table.get(id))
+    rows_with_ids(index.get(&Id::from(key)), table)
 }
 
 impl World {
@@ -210,8 +210,7 @@ impl World {
 
     /// Iterates over the volumes with an unfinished move or a discarded copy.
     pub fn volumes_with_pending_work(&self) -> impl Iterator<Item = &Arc<SwarmVolume>> {
-        let names = self.index.busy_volumes.iter();
-        names.filter_map(|name| self.volumes.get(name))
+        rows_with_ids(Some(&self.index.busy_volumes), &self.volumes)
     }
 
     /// Iterates over all task records that mount a volume, old ones included.

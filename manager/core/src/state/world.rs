@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use skep_proto::kube::label_form;
 use skep_proto::v1::{
     Cluster, ClusterSpec, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service,
@@ -44,6 +44,14 @@ pub struct World {
     pub(super) outcome_ages: OrdMap<(u64, String), ()>,
 }
 
+/// Iterates over the objects of `table` with the ids in an entry of an index, if there is one.
+pub(super) fn rows_with_ids<'a, T>(
+    ids: Option<&'a OrdSet<Id>>,
+    table: &'a OrdMap<Id, Arc<T>>,
+) -> impl Iterator<Item = &'a Arc<T>> {
+    ids.into_iter().flatten().filter_map(|id| table.get(id))
+}
+
 impl World {
     /// Returns the number of transactions applied to this state.
     pub fn version(&self) -> u64 {
@@ -80,8 +88,7 @@ impl World {
     /// Iterates over the nodes that are managers, ordered by id.
     /// Uses an index, because only a few nodes are managers.
     pub fn managers(&self) -> impl Iterator<Item = &Arc<Node>> {
-        let ids = self.index.managers.iter();
-        ids.filter_map(|id| self.nodes.get(id))
+        rows_with_ids(Some(&self.index.managers), &self.nodes)
     }
 
     /// Whether a node was removed, and its certificate must be refused.
@@ -206,7 +213,8 @@ impl World {
 
     /// Returns the service whose spec reserves this address, for itself or for a task.
     pub fn service_reserving_addr(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
-        self.services.get(self.index.chosen.get(&u32::from(addr))?)
+        self.services
+            .get(self.index.reserved_by.get(&u32::from(addr))?)
     }
 
     /// Returns the index of standalone containers on attachable networks, and of their nodes.
@@ -236,8 +244,7 @@ impl World {
         &self,
         port: PublishedPort,
     ) -> impl Iterator<Item = &Arc<Service>> {
-        let ids = self.index.publishers.get(&port).into_iter().flatten();
-        ids.filter_map(|id| self.services.get(id))
+        rows_with_ids(self.index.publishers.get(&port), &self.services)
     }
 
     /// Iterates over the services that refer to this secret or config in their spec, their
@@ -246,10 +253,7 @@ impl World {
         &'a self,
         file_id: &str,
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
-        let ids = self.index.services_by_file.get(file_id);
-        ids.into_iter()
-            .flatten()
-            .filter_map(|id| self.services.get(id))
+        rows_with_ids(self.index.services_by_file.get(file_id), &self.services)
     }
 
     /// Iterates over the nodes with this hostname, ignoring case.
@@ -258,8 +262,7 @@ impl World {
         hostname: &str,
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
         let ids = self.index.nodes_by_hostname.get(&hostname.to_lowercase());
-        let ids = ids.into_iter().flatten();
-        ids.filter_map(|id| self.nodes.get(id))
+        rows_with_ids(ids, &self.nodes)
     }
 
     /// Iterates over the slots of a service and their task records.
@@ -293,8 +296,7 @@ impl World {
         node_id: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
         let ids = self.index.tasks_by_node.get(&Id::from(node_id));
-        let ids = ids.into_iter().flatten();
-        ids.filter_map(|id| self.tasks.get(id))
+        rows_with_ids(ids, &self.tasks)
     }
 
     /// Iterates over all task records of one slot.

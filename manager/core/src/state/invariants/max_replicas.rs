@@ -11,10 +11,8 @@ use crate::state::World;
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
-        let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-        let most = task
-            .and_then(|t| t.placement.as_ref())
-            .map_or(0, |p| p.max_replicas);
+        let placement = service.spec.as_ref().and_then(|s| s.placement());
+        let most = placement.map_or(0, |p| p.max_replicas);
         if most == 0 {
             continue;
         }

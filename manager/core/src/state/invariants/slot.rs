@@ -43,9 +43,7 @@ fn must_leave_node(world: &World, task: &Task) -> bool {
 
 /// Whether tasks of the same task template may replace each other, as after a change of placement.
 fn tasks_may_overlap(service: &Service) -> bool {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let placed = task
-        .and_then(|t| t.placement.as_ref())
-        .is_some_and(|p| !p.constraints.is_empty() || !p.platforms.is_empty());
+    let placement = service.spec.as_ref().and_then(|s| s.placement());
+    let placed = placement.is_some_and(|p| !p.constraints.is_empty() || !p.platforms.is_empty());
     placed || service.update_status.is_some()
 }

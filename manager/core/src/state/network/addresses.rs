@@ -15,9 +15,9 @@ type SparseBitmap = OrdMap<u32, u64>;
 #[derive(Debug, Clone, Default)]
 pub struct AddressBitmap(SparseBitmap, SparseBitmap);
 
-fn set_bit(all: &mut SparseBitmap, addr: u32, is_in: bool) {
+fn set_bit(all: &mut SparseBitmap, addr: u32, is_set: bool) {
     let (entry, bit) = (addr / BITS, 1 << (addr % BITS));
-    if is_in {
+    if is_set {
         *all.entry(entry).or_default() |= bit;
     } else if let Some(bits) = all.get_mut(&entry) {
         *bits &= !bit;
@@ -47,35 +47,35 @@ impl AddressBitmap {
     }
 
     /// Whether any of a network's addresses is allocated.
-    pub fn any_allocated(&self, room: &AddressRange) -> bool {
-        let first = room.first / BITS;
-        let last = room.last / BITS;
+    pub fn any_allocated(&self, range: &AddressRange) -> bool {
+        let first = range.first / BITS;
+        let last = range.last / BITS;
         self.0.range(first..=last).any(|(entry, bits)| {
             let mut bits = *bits;
             if *entry == first {
-                bits &= u64::MAX << (room.first % BITS);
+                bits &= u64::MAX << (range.first % BITS);
             }
             if *entry == last {
-                bits &= u64::MAX >> (BITS - 1 - room.last % BITS);
+                bits &= u64::MAX >> (BITS - 1 - range.last % BITS);
             }
             bits != 0
         })
     }
 
     /// Returns the next free address at or after `from`, wrapping around at the end.
-    pub fn next_free(&self, room: &AddressRange, from: u32) -> Option<u32> {
-        let within = (room.first..=room.last).contains(&from);
-        let from = if within { from } else { room.first };
-        self.first_free_between(room, from, room.last)
-            .or_else(|| self.first_free_between(room, room.first, from))
+    pub fn next_free(&self, range: &AddressRange, from: u32) -> Option<u32> {
+        let within = (range.first..=range.last).contains(&from);
+        let from = if within { from } else { range.first };
+        self.first_free_between(range, from, range.last)
+            .or_else(|| self.first_free_between(range, range.first, from))
     }
 
     /// Counts free addresses, up to `most`.
-    pub fn count_free(&self, room: &AddressRange, most: usize) -> usize {
+    pub fn count_free(&self, range: &AddressRange, most: usize) -> usize {
         let mut count = 0;
-        let mut from = room.first;
+        let mut from = range.first;
         while count < most
-            && let Some(found) = self.first_free_between(room, from, room.last)
+            && let Some(found) = self.first_free_between(range, from, range.last)
         {
             count += 1;
             from = found + 1;
@@ -85,16 +85,16 @@ impl AddressBitmap {
 
     /// Returns where allocation continues, behind the last allocated address. This is only
     /// a hint, because a bitmap entry shared with the next subnet may hide addresses.
-    pub fn after_last_allocated(&self, room: &AddressRange) -> u32 {
-        let range = self.0.range(room.first / BITS..=room.last / BITS);
-        let last = range.rev().find_map(|(entry, bits)| {
+    pub fn after_last_allocated(&self, range: &AddressRange) -> u32 {
+        let entries = self.0.range(range.first / BITS..=range.last / BITS);
+        let last = entries.rev().find_map(|(entry, bits)| {
             let last = entry * BITS + (BITS - 1 - bits.leading_zeros());
-            (room.first..=room.last).contains(&last).then_some(last)
+            (range.first..=range.last).contains(&last).then_some(last)
         });
-        last.map_or(room.first, |last| last + 1)
+        last.map_or(range.first, |last| last + 1)
     }
 
-    fn first_free_between(&self, room: &AddressRange, first: u32, last: u32) -> Option<u32> {
+    fn first_free_between(&self, range: &AddressRange, first: u32, last: u32) -> Option<u32> {
         let mut at = first;
         while at <= last {
             let entry = at / BITS;
@@ -106,7 +106,7 @@ impl AddressBitmap {
                 continue;
             }
             at = at / BITS * BITS + free.trailing_zeros();
-            if at <= last && room.contains(at) {
+            if at <= last && range.contains(at) {
                 return Some(at);
             }
             at += 1;
@@ -133,22 +133,22 @@ mod tests {
             steps in prop::collection::vec((90_u32..720, any::<bool>()), 0..400),
             from in 80_u32..750,
         ) {
-            let room = AddressRange { first, last: first + len, kept: kept.iter().copied().collect() };
+            let range = AddressRange { first, last: first + len, kept: kept.iter().copied().collect() };
             let mut addresses = AddressBitmap::default();
             let mut given = BTreeSet::new();
             for (addr, give) in steps {
                 let is_new = if give { given.insert(addr) } else { given.remove(&addr) };
                 if is_new { addresses.toggle_allocated(addr); }
             }
-            let within = |a: &u32| (room.first..=room.last).contains(a);
-            let free: Vec<u32> = (room.first..=room.last)
+            let within = |a: &u32| (range.first..=range.last).contains(a);
+            let free: Vec<u32> = (range.first..=range.last)
                 .filter(|a| !given.contains(a) && !kept.contains(a))
                 .collect();
-            prop_assert_eq!(addresses.any_allocated(&room), given.iter().any(within));
+            prop_assert_eq!(addresses.any_allocated(&range), given.iter().any(within));
             let next = free.iter().find(|a| **a >= from).or(free.first());
-            prop_assert_eq!(addresses.next_free(&room, from), next.copied());
-            prop_assert_eq!(addresses.count_free(&room, 1_000), free.len());
-            prop_assert_eq!(addresses.count_free(&room, 3), free.len().min(3));
+            prop_assert_eq!(addresses.next_free(&range, from), next.copied());
+            prop_assert_eq!(addresses.count_free(&range, 1_000), free.len());
+            prop_assert_eq!(addresses.count_free(&range, 3), free.len().min(3));
         }
     }
 }

@@ -33,12 +33,9 @@ pub(super) fn standalone_container_range(field: &str, subnet: &Subnet) -> Result
         "" => subnet.subnet.as_str(),
         range => range,
     };
-    let upper = all.parse::<Ipv4Net>().ok().and_then(|net| {
-        let halves = net.subnets(net.prefix_len() + 1).ok();
-        halves
-            .filter(|_| net.prefix_len() <= SHARED_BITS_MAX)?
-            .last()
-    });
+    let net = all.parse::<Ipv4Net>().ok();
+    let net = net.filter(|net| net.prefix_len() <= SHARED_BITS_MAX);
+    let upper = net.and_then(|net| net.subnets(net.prefix_len() + 1).ok()?.last());
     let upper = upper.ok_or_else(|| {
         Error::invalid(
             format!("{field}.range"),
@@ -80,10 +77,10 @@ pub fn node_address_ranges(network: &Network, number: u32) -> Vec<IpNet> {
 pub fn sanitize_container_report(
     world: &World,
     number: u32,
-    said: &AttachedContainers,
+    reported: &AttachedContainers,
 ) -> AttachedContainers {
     let mut taken = BTreeSet::new();
-    let mut admitted = said.clone();
+    let mut admitted = reported.clone();
     admitted.containers.retain_mut(|container| {
         let network = world.network(&container.network_id);
         let network = network.filter(|network| is_attachable(network));

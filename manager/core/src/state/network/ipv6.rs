@@ -12,16 +12,10 @@ use skep_proto::v1::{Network, Subnet};
 use skep_proto::{Code, Error, Result};
 
 use super::pool::host_addrs;
-use super::subnet::{canonicalize_with_gateway, parse_cidr};
+use super::subnet::canonicalize_subnet;
 use crate::state::World;
 use crate::state::seed::fnv1a;
 
-/// Example of an IPv6 subnet, for error messages.
-const EXAMPLE: &str = "fd00:20::/64";
-/// Minimum prefix length, because larger subnets are an operator's whole site.
-const BITS_MIN: u8 = 32;
-/// Maximum prefix length. Longer ones have fewer addresses than the smallest IPv4 subnet.
-const BITS_MAX: u8 = 125;
 /// Prefix lengths of automatically chosen subnets, and of the site that they are taken from
 /// (RFC 4193).
 const SUBNET_BITS: u8 = 64;
@@ -30,29 +24,6 @@ const SITE_BITS: u8 = 48;
 /// Whether this is an IPv6 subnet.
 pub fn is_ipv6(subnet: &Subnet) -> bool {
     subnet.subnet.contains(':')
-}
-
-/// Returns the subnet in canonical form, with its gateway. `field` is its path in the
-/// request, for errors.
-pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
-    let at = format!("{field}.subnet");
-    let net: Ipv6Net = parse_cidr(&at, &wanted.subnet, EXAMPLE)?;
-    if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        let message =
-            format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
-        return Err(Error::invalid(at, message));
-    }
-    let first = net.network();
-    // Loopback, IPv4-mapped addresses and the like are below 0100::.
-    if first.octets()[0] == 0 || first.is_multicast() || first.is_unicast_link_local() {
-        return Err(
-            Error::invalid(at, format!("{net} is a special-purpose range")).hint(
-                "use a subnet of fd00::/8 or one that your provider routes to the hosts, or omit \
-                 it",
-            ),
-        );
-    }
-    canonicalize_with_gateway(field, wanted, net.into(), EXAMPLE)
 }
 
 /// Fails if the IPv6 subnet has fewer addresses than the network's IPv4 subnet.

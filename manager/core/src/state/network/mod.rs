@@ -92,7 +92,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
             return Err(Error::invalid(field, message)
                 .hint("use one subnet that is large enough, or several networks"));
         }
-        canonical_subnet(&field, wanted)?;
+        subnet::canonicalize_subnet(&field, wanted)?;
     }
     validate_options(spec)
 }
@@ -121,14 +121,6 @@ fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-fn canonical_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
-    if is_ipv6(wanted) {
-        ipv6::canonicalize_subnet(field, wanted)
-    } else {
-        subnet::canonicalize_subnet(field, wanted)
-    }
-}
-
 /// Returns a valid spec with its defaults filled in. The ingress network
 /// always has IPv6, so that published ports can be reached through it.
 pub fn canonical_network_spec(spec: &NetworkSpec) -> NetworkSpec {
@@ -153,7 +145,7 @@ pub fn allocate_subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>
             return Ok(None);
         };
         let field = format!("spec.subnets[{i}]");
-        let subnet = canonical_subnet(&field, wanted)?;
+        let subnet = subnet::canonicalize_subnet(&field, wanted)?;
         check_overlap(world, &subnet, &format!("{field}.subnet"))?;
         Ok(Some((field, subnet)))
     };

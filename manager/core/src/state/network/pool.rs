@@ -76,42 +76,29 @@ pub fn free_subnet(world: &World) -> Result<Subnet> {
         .filter(|bits| *bits != 0)
         .and_then(|bits| u8::try_from(bits).ok())
         .unwrap_or(20);
-    let taken: Vec<Ipv4Net> = world
-        .networks()
-        .flat_map(|network| &network.subnets)
-        .filter_map(|subnet| subnet.subnet.parse().ok())
-        .collect();
-    let hosts = world.nodes().flat_map(|node| host_addrs(node));
-    let hosts: Vec<Ipv4Addr> = hosts
-        .filter_map(|addr| match addr {
-            IpAddr::V4(addr) => Some(addr),
+    let subnets = world.networks().flat_map(|network| &network.subnets);
+    let taken: Vec<Ipv4Net> = subnets.filter_map(|s| s.subnet.parse().ok()).collect();
+    let free = [NEIGHBOURHOOD_BITS, 32].into_iter().find_map(|around| {
+        let hosts = world.nodes().flat_map(|node| host_addrs(node));
+        let near = hosts.filter_map(|addr| match addr {
+            IpAddr::V4(addr) => Ipv4Net::new(addr, around).ok(),
             IpAddr::V6(_) => None,
-        })
-        .collect();
-    [NEIGHBOURHOOD_BITS, 32]
-        .into_iter()
-        .find_map(|around| {
-            let near = hosts
-                .iter()
-                .filter_map(|addr| Ipv4Net::new(*addr, around).ok());
-            first_free_subnet(&pools, bits, taken.iter().copied().chain(near).collect())
-        })
-        .and_then(|net| {
-            let net = Subnet {
-                subnet: net.to_string(),
-                ..Subnet::default()
-            };
-            subnet::canonicalize_subnet("subnet", &net).ok()
-        })
-        .ok_or_else(|| {
-            let pools: Vec<String> = pools.iter().map(Ipv4Net::to_string).collect();
-            let pools = pools.join(", ");
-            let message =
-                format!("no subnet is left: every /{bits} of {pools} is in use by a network");
-            let hint = "remove unused networks (skep network prune), or use --subnet to choose one \
-                        outside the pool";
-            Error::new(Code::Exhausted, message).hint(hint)
-        })
+        });
+        first_free_subnet(&pools, bits, taken.iter().copied().chain(near).collect())
+    });
+    let free = free.map(|net| Subnet {
+        subnet: net.to_string(),
+        ..Subnet::default()
+    });
+    let free = free.and_then(|net| subnet::canonicalize_subnet("subnet", &net).ok());
+    free.ok_or_else(|| {
+        let pools: Vec<String> = pools.iter().map(Ipv4Net::to_string).collect();
+        let pools = pools.join(", ");
+        let message = format!("no subnet is left: every /{bits} of {pools} is in use by a network");
+        let hint = "remove unused networks (skep network prune), or use --subnet to choose one \
+                    outside the pool";
+        Error::new(Code::Exhausted, message).hint(hint)
+    })
 }
 
 /// Returns the first aligned subnet that overlaps with none of `taken`.

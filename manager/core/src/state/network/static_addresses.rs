@@ -66,9 +66,9 @@ struct UnassignableAddresses<'a> {
     /// Reserved addresses, and what each is for.
     reserved: BTreeMap<Ipv4Addr, &'a str>,
     /// Addresses whose IPv6 counterparts are the gateway or reserved.
-    beside: BTreeSet<u32>,
-    /// Range for containers that are no tasks.
-    left: Option<Ipv4Net>,
+    reserved_in_ipv6: BTreeSet<u32>,
+    /// Range for standalone containers.
+    standalone: Option<Ipv4Net>,
 }
 
 impl<'a> UnassignableAddresses<'a> {
@@ -85,8 +85,8 @@ impl<'a> UnassignableAddresses<'a> {
             net: subnet.subnet.parse().ok()?,
             gateway: subnet.gateway.parse().ok(),
             reserved,
-            beside: reserved_ipv4_addrs(network).into_iter().collect(),
-            left: subnet.containers.parse().ok(),
+            reserved_in_ipv6: reserved_ipv4_addrs(network).into_iter().collect(),
+            standalone: subnet.containers.parse().ok(),
         })
     }
 
@@ -104,15 +104,15 @@ impl<'a> UnassignableAddresses<'a> {
         if let Some(what) = self.reserved.get(&addr) {
             return Some(format!("{addr} is reserved on network {name} for {what}"));
         }
-        if self.beside.contains(&addr.into()) {
+        if self.reserved_in_ipv6.contains(&addr.into()) {
             return Some(format!(
                 "the IPv6 counterpart of {addr} on network {name} is the gateway or a reserved \
                  address"
             ));
         }
-        let left = self.left.filter(|left| left.contains(&addr))?;
+        let range = self.standalone.filter(|range| range.contains(&addr))?;
         Some(format!(
-            "{addr} is in {left}, which network {name} reserves for standalone containers"
+            "{addr} is in {range}, which network {name} reserves for standalone containers"
         ))
     }
 }

@@ -11,44 +11,30 @@ use super::ipv6;
 use super::pool::host_addrs;
 use crate::state::{World, check};
 
-/// Example of an IPv4 subnet, for error messages.
-const EXAMPLE: &str = "10.20.0.0/16";
-/// Maximum prefix length, because longer ones leave room for a task or two only.
+/// Maximum IPv4 prefix length, because longer ones leave room for a task or two only.
 pub(super) const BITS_MAX: u8 = 29;
-/// Minimum prefix length, because shorter ones take addresses that others need.
+/// Minimum IPv4 prefix length, because shorter ones take addresses that others need.
 pub(super) const BITS_MIN: u8 = 8;
+/// Minimum IPv6 prefix length, because larger subnets are an operator's whole site.
+const IPV6_BITS_MIN: u8 = 32;
+/// Maximum IPv6 prefix length. Longer ones have fewer addresses than the smallest IPv4 subnet.
+const IPV6_BITS_MAX: u8 = 125;
 
-/// Returns the IPv4 subnet in canonical form, with its gateway. `field` is its path in the
+/// Returns a subnet of either family in canonical form, with its gateway. `field` is its path in the
 /// request, for errors.
 pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
+    let is_ipv6 = ipv6::is_ipv6(wanted);
+    let parse = |at: &str, text: &str| {
+        if is_ipv6 {
+            parse_cidr::<Ipv6Net>(at, text, "fd00:20::/64").map(IpNet::V6)
+        } else {
+            parse_ipv4_cidr(at, text).map(IpNet::V4)
+        }
+    };
     let at = format!("{field}.subnet");
-    let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
-    if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        let message =
-            format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
-        return Err(Error::invalid(at, message));
-    }
-    let first = net.network();
-    if first.is_loopback()
-        || first.is_multicast()
-        || first.is_link_local()
-        || first.octets()[0] == 0
-    {
-        let hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16";
-        return Err(Error::invalid(at, format!("{net} is a special-purpose range")).hint(hint));
-    }
-    canonicalize_with_gateway(field, wanted, net.into(), EXAMPLE)
-}
-
-/// Returns a subnet of either family in canonical form, with its gateway. `net` is its parsed
-/// CIDR.
-pub(super) fn canonicalize_with_gateway(
-    field: &str,
-    wanted: &Subnet,
-    net: IpNet,
-    example: &str,
-) -> Result<Subnet> {
-    let family = if net.addr().is_ipv4() { "IPv4" } else { "IPv6" };
+    let net = parse(&at, &wanted.subnet)?;
+    check_usable(&at, net)?;
+    let family = if is_ipv6 { "IPv6" } else { "IPv4" };
     let inside = |field: String, text: &str| -> Result<IpAddr> {
         let addr = text.parse::<IpAddr>().ok();
         let Some(addr) = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4()) else {
@@ -67,14 +53,11 @@ pub(super) fn canonicalize_with_gateway(
         ("", IpNet::V6(net)) => Ipv6Addr::from(u128::from(net.network()) + 1).into(),
         (given, _) => inside(format!("{field}.gateway"), given)?,
     };
-    let range = match (wanted.range.as_str(), net) {
-        ("", _) => String::new(),
-        (given, net) => {
+    let range = match wanted.range.as_str() {
+        "" => String::new(),
+        given => {
             let at = format!("{field}.range");
-            let range: IpNet = match net {
-                IpNet::V4(_) => parse_cidr::<Ipv4Net>(&at, given, example)?.into(),
-                IpNet::V6(_) => parse_cidr::<Ipv6Net>(&at, given, example)?.into(),
-            };
+            let range = parse(&at, given)?;
             if !net.contains(&range) {
                 return Err(Error::invalid(at, format!("{range} is not within {net}")));
             }
@@ -96,13 +79,40 @@ pub(super) fn canonicalize_with_gateway(
     })
 }
 
+/// Fails if the subnet is too large, too small, or a special-purpose range.
+fn check_usable(field: &str, net: IpNet) -> Result<()> {
+    let (min, max, is_special, hint) = match net.network() {
+        IpAddr::V4(first) => (
+            BITS_MIN,
+            BITS_MAX,
+            first.octets()[0] == 0 || first.is_loopback() || first.is_link_local(),
+            "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
+        ),
+        // Loopback, IPv4-mapped addresses and the like are below 0100::.
+        IpAddr::V6(first) => (
+            IPV6_BITS_MIN,
+            IPV6_BITS_MAX,
+            first.octets()[0] == 0 || first.is_unicast_link_local(),
+            "use a subnet of fd00::/8 or one that your provider routes to the hosts, or omit it",
+        ),
+    };
+    if !(min..=max).contains(&net.prefix_len()) {
+        let message = format!("the prefix length of {net} is not between /{min} and /{max}");
+        return Err(Error::invalid(field, message));
+    }
+    if is_special || net.network().is_multicast() {
+        return Err(Error::invalid(field, format!("{net} is a special-purpose range")).hint(hint));
+    }
+    Ok(())
+}
+
 /// Parses an IPv4 CIDR, which must name a network and not a host in it.
 pub(super) fn parse_ipv4_cidr(field: &str, text: &str) -> Result<Ipv4Net> {
-    parse_cidr(field, text, EXAMPLE)
+    parse_cidr(field, text, "10.20.0.0/16")
 }
 
 /// Parses a CIDR of either family, which must name a network and not a host in it.
-pub(super) fn parse_cidr<N>(field: &str, text: &str, example: &str) -> Result<N>
+fn parse_cidr<N>(field: &str, text: &str, example: &str) -> Result<N>
 where
     N: Copy + FromStr + Into<IpNet>,
 {
@@ -110,9 +120,9 @@ where
         Error::invalid(field, format!("{text:?} is not a valid subnet"))
             .hint(format!("use CIDR notation: {example}"))
     })?;
-    let (said, whole) = (net.into(), net.into().trunc());
-    if said != whole {
-        let message = format!("{said} is a host address in {whole}, not a subnet");
+    let (given, whole) = (net.into(), net.into().trunc());
+    if given != whole {
+        let message = format!("{given} is a host address in {whole}, not a subnet");
         return Err(Error::invalid(field, message).hint(format!("use {whole}")));
     }
     Ok(net)
@@ -123,16 +133,13 @@ pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> 
     let Ok(net) = subnet.subnet.parse::<IpNet>() else {
         return Ok(());
     };
+    let hint = "omit the subnet to have a free one allocated";
     for network in world.networks() {
-        for other in &network.subnets {
-            let Ok(taken) = other.subnet.parse::<IpNet>() else {
-                continue;
-            };
-            if taken.contains(&net) || net.contains(&taken) {
-                let message = format!("{net} overlaps with {taken} of network {}", network.name());
-                let hint = "omit the subnet to have a free one allocated";
-                return Err(Error::invalid(field, message).hint(hint));
-            }
+        let subnets = network.subnets.iter();
+        let mut taken = subnets.filter_map(|other| other.subnet.parse::<IpNet>().ok());
+        if let Some(taken) = taken.find(|taken| taken.contains(&net) || net.contains(taken)) {
+            let message = format!("{net} overlaps with {taken} of network {}", network.name());
+            return Err(Error::invalid(field, message).hint(hint));
         }
     }
     for node in world.nodes() {
@@ -142,7 +149,6 @@ pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> 
                  node",
                 node.hostname()
             );
-            let hint = "omit the subnet to have a free one allocated";
             return Err(Error::invalid(field, message).hint(hint));
         }
     }
@@ -164,11 +170,11 @@ impl AddressRange {
     /// Returns the range of a network. Excludes addresses whose IPv6 counterparts are
     /// reserved.
     pub fn for_network(network: &Network) -> Option<Self> {
-        let mut room = network.subnets.iter().find_map(Self::for_subnet)?;
-        room.kept.extend(ipv6::reserved_ipv4_addrs(network));
-        room.kept.sort_unstable();
-        room.kept.dedup();
-        Some(room)
+        let mut range = network.subnets.iter().find_map(Self::for_subnet)?;
+        range.kept.extend(ipv6::reserved_ipv4_addrs(network));
+        range.kept.sort_unstable();
+        range.kept.dedup();
+        Some(range)
     }
 
     /// Returns the range of an IPv4 subnet as it is stored in a network.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::names::FORM_LABEL;
+use skep_proto::template;
 use skep_proto::v1::{
     Affinity, ContainerSpec, Device, EndpointSpec, Mount, Placement, PortConfig, Replicated,
     ResourceRequirements, Service, ServiceSpec, TaskSpec, service_spec::Mode,
@@ -13,7 +14,7 @@ use skep_proto::v1::{
 use super::addresses;
 use super::endpoint::task_port_settings;
 use super::security::is_cdi_name;
-use super::{STOP_GRACE_PERIOD_NS_DEFAULT, depend, files, job, placeholder, volume_backup};
+use super::{STOP_GRACE_PERIOD_NS_DEFAULT, depend, files, job, volume_backup};
 use crate::state::check;
 
 /// Returns the canonical form: lists without a meaningful order are sorted and deduplicated,
@@ -190,7 +191,7 @@ fn canonicalize_container(container: &mut ContainerSpec) {
     container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
     for mount in &mut container.mounts {
         // Paths with placeholders stay as written, because label keys may contain slashes.
-        if !placeholder::has_placeholder(&mount.target) {
+        if !template::has_placeholder(&mount.target) {
             mount.target = check::clean_path(&mount.target);
         }
         canonicalize_mount(mount);

@@ -7,7 +7,7 @@ use base64::alphabet;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use skep_proto::v1::{ContainerSpec, DnsConfig, HealthCheck, Mount};
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, template};
 
 use super::{files, image, mount, placeholder, security};
 use crate::state::{Nanos, check};
@@ -121,7 +121,7 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
 fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
     check::check_text(field, hostname)?;
     placeholder::validate(field, hostname)?;
-    if hostname.is_empty() || placeholder::has_placeholder(hostname) {
+    if hostname.is_empty() || template::has_placeholder(hostname) {
         return Ok(());
     }
     let label = |label: &str| {

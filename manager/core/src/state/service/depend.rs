@@ -54,26 +54,20 @@ pub fn check_order(world: &World, spec: &ServiceSpec) -> Result<Vec<String>> {
 
 /// Depth-first search through the dependencies of `spec`, visiting each service once.
 fn detect_cycle(world: &World, spec: &ServiceSpec) -> Result<()> {
-    let mut path = vec![spec.name.clone()];
+    let mut path = vec![spec.name.as_str()];
     let mut seen = BTreeSet::new();
-    let mut stack: Vec<(usize, String)> = Vec::new();
-    let push = |stack: &mut Vec<(usize, String)>, depth: usize, spec: &ServiceSpec| {
-        stack.extend(spec.depends_on.iter().map(|d| (depth, d.service.clone())));
-    };
-    push(&mut stack, 1, spec);
-    while let Some((depth, name)) = stack.pop() {
+    let mut stack: Vec<(usize, &Dependency)> = spec.depends_on.iter().map(|d| (1, d)).collect();
+    while let Some((depth, dependency)) = stack.pop() {
+        let name = dependency.service.as_str();
         path.truncate(depth);
-        path.push(name.clone());
+        path.push(name);
         if name.eq_ignore_ascii_case(&spec.name) {
-            let path: Vec<&str> = path.iter().map(String::as_str).collect();
             return Err(cycle_error(&path));
         }
-        if !seen.insert(name.to_lowercase()) {
-            continue;
-        }
-        let next = world.service_named(&name).and_then(|s| s.spec.as_ref());
-        if let Some(next) = next {
-            push(&mut stack, depth + 1, next);
+        if seen.insert(name.to_lowercase())
+            && let Some(next) = world.service_named(name).and_then(|s| s.spec.as_ref())
+        {
+            stack.extend(next.depends_on.iter().map(|d| (depth + 1, d)));
         }
     }
     Ok(())

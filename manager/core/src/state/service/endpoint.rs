@@ -75,11 +75,10 @@ pub(super) fn validate(
             );
         }
         let at = format!("{at}.published_port");
-        if let Some(other) = published.get(&(port.published_port, protocol)) {
+        if let Some(other) = published.insert((port.published_port, protocol), at.clone()) {
             let what = format!("publishes {}/{}", port.published_port, protocol.word());
-            return Err(check::conflict_error(&at, other, what));
+            return Err(check::conflict_error(&at, &other, what));
         }
-        published.insert((port.published_port, protocol), at);
     }
     let (first, last) = (*CHOSEN_PORTS.start(), *CHOSEN_PORTS.end());
     let most = CHOSEN_PORTS.count();
@@ -124,11 +123,10 @@ fn validate_virtual_ports(
                 "a port on a virtual IP only supports a port number, a target and a protocol";
             return Err(Error::invalid(at, what));
         }
-        if let Some(other) = known.get(&(port.published_port, protocol)) {
+        if let Some(other) = known.insert((port.published_port, protocol), at.clone()) {
             let what = format!("uses port {}/{}", port.published_port, protocol.word());
-            return Err(check::conflict_error(&at, other, what));
+            return Err(check::conflict_error(&at, &other, what));
         }
-        known.insert((port.published_port, protocol), at);
     }
     Ok(())
 }
@@ -222,8 +220,7 @@ fn validate_bind_address(field: &str, bind: &str, mode: PortMode) -> Result<()> 
 /// to it, and those that it needs again after a rollback.
 pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
     current_and_rollback_specs(service)
-        .flat_map(|spec| &spec.endpoint)
-        .flat_map(|endpoint| &endpoint.ports)
+        .flat_map(ServiceSpec::ports)
         .chain(&service.ports)
         .filter(|port| port.published_port != 0)
         .map(|port| (port.protocol, port.published_port))
@@ -233,9 +230,8 @@ pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
 /// Fails if another service or the hosts themselves use one of the ports.
 /// Conflicts on single nodes are left to the scheduler, which avoids them.
 pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
-    let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     let mut in_ingress: BTreeMap<&str, BTreeSet<PublishedPort>> = BTreeMap::new();
-    for (i, port) in ports.enumerate() {
+    for (i, port) in spec.ports().iter().enumerate() {
         if port.published_port == 0 {
             continue;
         }
@@ -279,10 +275,7 @@ pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<(
 /// Returns the ports that a service publishes in mode ingress, before its last update or since.
 fn ingress_ports(service: &Service) -> BTreeSet<PublishedPort> {
     let specs = service.spec.iter().chain(&service.previous_spec);
-    let published = specs
-        .flat_map(|spec| &spec.endpoint)
-        .flat_map(|endpoint| &endpoint.ports)
-        .chain(&service.ports);
+    let published = specs.flat_map(ServiceSpec::ports).chain(&service.ports);
     published
         .filter(|port| port.mode() == PortMode::Ingress)
         .map(|port| (port.protocol, port.published_port))

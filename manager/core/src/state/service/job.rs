@@ -196,17 +196,10 @@ pub fn trim_history(service: &mut Service) {
 /// Computes the time of the next scheduled run, unless
 /// the schedule is suspended or the job is stopped.
 pub fn plan_next_run(service: &mut Service, now: Nanos) {
-    let next = match schedule(service) {
-        Some(s) if !s.suspended && !service.is_stopped() => next_due_after(s, now),
-        _ => None,
-    };
+    let active = schedule(service).filter(|s| !s.suspended && !service.is_stopped());
+    let next = active.and_then(|s| CronSchedule::parse(&s.cron, &s.timezone).ok()?.next(now));
     let status = service.schedule_status.get_or_insert_default();
     status.next_at_ns = next.unwrap_or(0);
-}
-
-fn next_due_after(schedule: &Schedule, after: Nanos) -> Option<Nanos> {
-    let timetable = CronSchedule::parse(&schedule.cron, &schedule.timezone).ok()?;
-    timetable.next(after)
 }
 
 /// Outcome of a due schedule.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::v1::{Mount, MountType, VolumeKind};
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, template};
 
 use super::placeholder;
 use super::volumes::is_tracked_volume;
@@ -43,22 +43,17 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
         validate_mount(&at, mount)?;
         let target = check::clean_path(&mount.target);
         let at = format!("{at}.target");
-        if let Some(other) = targets.get(&target) {
-            let what = format!("duplicate mount point: {target}");
-            return Err(check::conflict_error(&at, other, what));
+        let what = format!("duplicate mount point: {target}");
+        if let Some(other) = targets.insert(target, at.clone()) {
+            return Err(check::conflict_error(&at, &other, what));
         }
-        targets.insert(target, at);
     }
     Ok(())
 }
 
 fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
     let (source, target) = (format!("{at}.source"), format!("{at}.target"));
-    let Ok(kind) = MountType::try_from(mount.r#type) else {
-        let message = format!("unsupported value {}", mount.r#type);
-        let hint = "valid values: bind, volume, tmpfs";
-        return Err(Error::invalid(format!("{at}.type"), message).hint(hint));
-    };
+    let kind: MountType = check::parse_enum(&format!("{at}.type"), mount.r#type)?;
     check::check_absolute_path(&target, &mount.target)?;
     placeholder::validate(&target, &mount.target)?;
     if check::clean_path(&mount.target) == "/" {
@@ -92,7 +87,7 @@ fn validate_bind_source(field: &str, source: &str) -> Result<()> {
 }
 
 fn validate_volume_source(field: &str, source: &str) -> Result<()> {
-    if source.is_empty() || placeholder::has_placeholder(source) {
+    if source.is_empty() || template::has_placeholder(source) {
         return Ok(());
     }
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
@@ -159,6 +154,10 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(Error::invalid(format!("{at}.propagation"), message)
             .hint("valid values: private, rprivate, shared, rshared, slave, rslave"));
     }
+    let conflict = |field: &str, other: &str, what: &str| {
+        let (field, other) = (format!("{at}.{field}"), format!("{at}.{other}"));
+        Err(check::incompatible_field_error(&field, &other, what))
+    };
     let (non, writable, force) = (
         ("non_recursive", mount.non_recursive),
         ("read_only_non_recursive", mount.read_only_non_recursive),
@@ -166,28 +165,16 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     );
     for (one, other) in [(non, writable), (non, force), (writable, force)] {
         if one.1 && other.1 {
-            return Err(check::incompatible_field_error(
-                &format!("{at}.{}", other.0),
-                &format!("{at}.{}", one.0),
-                "sets a different mode for submounts",
-            ));
+            return conflict(other.0, one.0, "sets a different mode for submounts");
         }
     }
     for (name, set) in [writable, force] {
         if set && !mount.read_only {
-            return Err(check::incompatible_field_error(
-                &format!("{at}.{name}"),
-                &format!("{at}.read_only"),
-                "requires a read-only mount",
-            ));
+            return conflict(name, "read_only", "requires a read-only mount");
         }
     }
     if force.1 && !["", "rprivate"].contains(&mount.propagation.as_str()) {
-        return Err(check::incompatible_field_error(
-            &format!("{at}.read_only_force_recursive"),
-            &format!("{at}.propagation"),
-            "requires rprivate propagation",
-        ));
+        return conflict(force.0, "propagation", "requires rprivate propagation");
     }
     Ok(())
 }

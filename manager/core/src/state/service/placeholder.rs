@@ -3,11 +3,6 @@
 
 use skep_proto::{Error, Result, template};
 
-/// Whether `text` contains a placeholder, valid or not.
-pub(super) fn has_placeholder(text: &str) -> bool {
-    template::has_placeholder(text)
-}
-
 /// Fails on a Go template that no worker could expand.
 pub(super) fn validate(field: &str, text: &str) -> Result<()> {
     template::validate_field(text).map_err(|fault| {

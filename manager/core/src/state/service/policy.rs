@@ -3,7 +3,7 @@
 use skep_proto::v1::{
     LogDriver, ResourceLimits, ResourceRequirements, RestartCondition, RestartPolicy, TaskSpec,
 };
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, human};
 
 use super::placement::{validate, validate_generic_resources};
 use super::rollout;
@@ -129,21 +129,8 @@ fn validate_cpus(field: &str, value: i64) -> Result<()> {
     } else {
         "Must be between 0.001 and 1000000"
     };
-    let message = format!("invalid cpu value {}: {at_least}", format_billionths(value));
+    let message = format!("invalid cpu value {}: {at_least}", human::cpus(value));
     Err(Error::invalid(field, message))
-}
-
-/// Formats billionths as a decimal: `1500000` becomes `0.0015`. Avoids floats, whose text
-/// could differ between hosts.
-fn format_billionths(value: i64) -> String {
-    let sign = if value < 0 { "-" } else { "" };
-    let value = value.unsigned_abs();
-    let text = format!(
-        "{sign}{}.{:09}",
-        value / 1_000_000_000,
-        value % 1_000_000_000
-    );
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 fn validate_memory(field: &str, value: i64) -> Result<()> {

@@ -157,7 +157,7 @@ fn warn_about_start_first(
     if config.order() != UpdateOrder::StartFirst {
         return;
     }
-    let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
+    let ports = spec.ports().iter();
     let fixed: Vec<String> = ports
         .filter(|p| p.mode() == PortMode::Host && p.published_port != 0)
         .map(|p| format!("{}/{}", p.published_port, p.protocol().word()))
@@ -176,10 +176,7 @@ fn warn_about_start_first(
             )
         });
     }
-    let task = spec.task.as_ref();
-    let most = task
-        .and_then(|t| t.placement.as_ref())
-        .map_or(0, |p| p.max_replicas);
+    let most = spec.placement().map_or(0, |p| p.max_replicas);
     if most > 0 {
         warnings.push(format!(
             "{name}.order is start-first, but a node runs at most {most} replicas \

@@ -224,11 +224,10 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
             let message = format!("{} is above {at}.hard ({})", ulimit.soft, ulimit.hard);
             return Err(Error::invalid(format!("{at}.soft"), message));
         }
-        if let Some(other) = named.get(ulimit.name.as_str()) {
+        if let Some(other) = named.insert(&ulimit.name, at.clone()) {
             let what = format!("limits {}", ulimit.name);
-            return Err(check::conflict_error(&at, other, what));
+            return Err(check::conflict_error(&at, &other, what));
         }
-        named.insert(&ulimit.name, at);
     }
     Ok(())
 }
@@ -311,19 +310,11 @@ pub(super) fn is_cdi_name(text: &str) -> bool {
 fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
     if let Some(wanted) = &privileges.seccomp {
         let at = format!("{field}.seccomp.mode");
-        let Ok(mode) = seccomp::Mode::try_from(wanted.mode) else {
-            let message = format!("unsupported value {}", wanted.mode);
-            let hint = "valid values: default, unconfined, custom";
-            return Err(Error::invalid(at, message).hint(hint));
-        };
+        let mode: seccomp::Mode = check::parse_enum(&at, wanted.mode)?;
         validate_seccomp_profile(field, mode, &wanted.profile)?;
     }
-    if let Some(wanted) = &privileges.apparmor
-        && app_armor::Mode::try_from(wanted.mode).is_err()
-    {
-        let message = format!("unsupported value {}", wanted.mode);
-        return Err(Error::invalid(format!("{field}.apparmor.mode"), message)
-            .hint("valid values: default, disabled"));
+    if let Some(wanted) = &privileges.apparmor {
+        check::parse_enum::<app_armor::Mode>(&format!("{field}.apparmor.mode"), wanted.mode)?;
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());

@@ -9,11 +9,8 @@ use crate::state::Nanos;
 
 /// Whether hosts hold connections to the service while it has no ready task.
 fn queues_connections_while_idle(service: &Service) -> bool {
-    service
-        .spec
-        .as_ref()
-        .and_then(connection_hold_timeout_ns)
-        .is_some()
+    let spec = service.spec.as_ref();
+    spec.and_then(connection_hold_timeout_ns).is_some()
 }
 
 /// Whether the service has no replicas, and the next connection starts one.
@@ -47,10 +44,7 @@ pub(crate) fn set_replicas_without_update(
     cause: &str,
     now: Nanos,
 ) {
-    let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
-    let wordings = service.wording.as_deref_mut().into_iter();
-    let wordings = wordings.chain(service.previous_wording.as_deref_mut());
-    for spec in specs.chain(wordings) {
+    for spec in service.specs_mut() {
         spec.mode = Some(Mode::Replicated(Replicated { replicas: to }));
     }
     service.scaled = (!cause.is_empty()).then(|| Scaled {
