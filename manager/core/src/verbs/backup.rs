@@ -1,13 +1,12 @@
 //! Scheduled backups, of the swarm or of a volume: makes one due now, and records the outcome.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    BackupOutcome, BackupStatus, Kind, RecordBackup, RunBackup, Service, SlotVolume, SwarmVolume,
-    VolumeBackup, VolumeBackupFile,
+    BackupOutcome, BackupStatus, Cluster, RecordBackup, RunBackup, Service, SlotVolume,
+    SwarmVolume, VolumeBackup, VolumeBackupFile,
 };
 use skep_proto::{Error, Result};
 
@@ -29,16 +28,11 @@ pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<
             .hint(format!("set them up: {REMEDY}")));
     }
     if verb.volume.is_empty() {
-        let mut next = Arc::unwrap_or_clone(found.clone());
+        let mut next = Cluster::clone(found);
         next.backup
             .get_or_insert_default()
             .mark_requested(context.now);
-        return Ok(context.respond(
-            Kind::Cluster,
-            found.id(),
-            vec![put_change(next)],
-            Vec::new(),
-        ));
+        return Ok(context.store(next));
     }
     let (service, places) = volume_backups::resolve_backup_request(context.world, &verb.volume)?;
     let mut next = Service::clone(service);
@@ -47,12 +41,7 @@ pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<
             status.mark_requested(context.now);
         }
     }
-    Ok(context.respond(
-        Kind::Service,
-        service.id(),
-        vec![put_change(next)],
-        Vec::new(),
-    ))
+    Ok(context.store(next))
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
@@ -81,12 +70,12 @@ pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Resu
         };
         let changes = services.into_values().filter(is_new).map(put_change);
         let changes = changes.chain(noted.map(put_change)).collect();
-        return Ok(context.acknowledge(&volume.service_id, changes, Vec::new()));
+        return Ok(context.acknowledge(&volume.service_id, changes));
     }
-    let mut next = Arc::unwrap_or_clone(found.clone());
+    let mut next = Cluster::clone(found);
     backup::record_backup_outcome(&mut next, verb.due_at_ns, outcome, context.now);
     let changes = put_if_changed(Some(found), next);
-    Ok(context.acknowledge(found.id(), changes, Vec::new()))
+    Ok(context.acknowledge(found.id(), changes))
 }
 
 /// Returns the volume's record with a complete backup as its newest; `None` if nothing changes.

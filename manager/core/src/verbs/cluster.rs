@@ -58,7 +58,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executed
         put_change(manager),
         put_change(ingress),
     ];
-    Ok(context.respond(Kind::Cluster, asked.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Cluster, asked.id(), changes))
 }
 
 fn build_first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
@@ -87,7 +87,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     let found = require_cluster(context)?;
     let stored = found.meta().version;
     check_version(OBJECT, "skep swarm inspect", stored, verb.version)?;
-    let mut next = Arc::unwrap_or_clone(found.clone());
+    let mut next = Cluster::clone(found);
     if let Some(spec) = &verb.spec {
         let mut spec = spec.clone();
         let old = found.spec.clone().unwrap_or_default();
@@ -114,7 +114,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
         changes.extend(volume_backups::reschedule_failed_backups(context.world).map(put_change));
     }
     changes.extend(put_if_changed(Some(found), next));
-    Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Cluster, found.id(), changes))
 }
 
 /// Takes one step of a root CA rotation. The first brings the new root, cross-signed by the
@@ -126,7 +126,7 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
     let root = check::required("root_ca", verb.root_ca.as_ref())?;
     if *root == present {
         // The new root is already in place, so a repeated request changes nothing.
-        return Ok(context.respond(Kind::Cluster, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Cluster, found.id(), Vec::new()));
     }
     let tokens = verb.join_tokens.as_ref().or(found.join_tokens.as_ref());
     let (root, tokens) = require_root_and_tokens(Some(root), tokens)?;
@@ -140,12 +140,7 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
     }
     next.root_ca = Some(root.clone());
     next.join_tokens = Some(tokens.clone());
-    Ok(context.respond(
-        Kind::Cluster,
-        found.id(),
-        vec![put_change(next)],
-        Vec::new(),
-    ))
+    Ok(context.store(next))
 }
 
 /// Raises the state's level. Whether all managers know it is for the caller to check.
@@ -166,7 +161,7 @@ pub(super) fn raise_schema_level(
         next.level = verb.level;
     }
     let changes = put_if_changed(Some(found), next);
-    Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Cluster, found.id(), changes))
 }
 
 fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {

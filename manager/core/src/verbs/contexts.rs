@@ -1,7 +1,5 @@
 //! Verbs for contexts: records the certificate of a new one, and revokes all of a name.
 
-use std::sync::Arc;
-
 use skep_proto::v1::{
     Cluster, ContextGrant, ContextRole, RecordContext, RemovedNode, RevokeContext,
 };
@@ -86,7 +84,7 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
         revoked_at_ns: 0,
         ..grant.clone()
     });
-    Ok(context.acknowledge(&grant.name, vec![put_change(next)], Vec::new()))
+    Ok(context.acknowledge(&grant.name, vec![put_change(next)]))
 }
 
 /// Refuses all certificates of the name: the recorded ones, and those from before they were
@@ -119,7 +117,9 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     let was_listed = next.removed_nodes.iter().any(|r| r.node_id == *name);
     if revoked == 0 && was_listed {
         let warning = format!("context {name} was already revoked");
-        return Ok(context.acknowledge(name, Vec::new(), vec![warning]));
+        return Ok(context
+            .acknowledge(name, Vec::new())
+            .with_warnings(vec![warning]));
     }
     let warnings = match revoked {
         0 => vec![format!(
@@ -135,12 +135,14 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
         node_id: name.clone(),
         until_ns: context.now.saturating_add(VALID_FOR_NS_MAX),
     });
-    Ok(context.acknowledge(name, vec![put_change(next)], warnings))
+    Ok(context
+        .acknowledge(name, vec![put_change(next)])
+        .with_warnings(warnings))
 }
 
 /// Returns the cluster object without contexts that have expired.
 fn without_expired_contexts(context: &Context<'_>) -> Result<Cluster> {
-    let mut next = Arc::unwrap_or_clone(require_cluster(context)?.clone());
+    let mut next = Cluster::clone(require_cluster(context)?);
     next.contexts
         .retain(|grant| grant.not_after_ns > context.now);
     Ok(next)

@@ -11,8 +11,7 @@ use skep_proto::grants::{grant_name, stack_from_config_labels, stack_from_labels
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, Config, CreateFile, FileSpec, Kind, Object, PruneFiles, RemoveFile, Secret, Service,
-    UpdateFile,
+    Change, Config, CreateFile, FileSpec, Kind, PruneFiles, RemoveFile, Secret, Service, UpdateFile,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -41,13 +40,8 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execute
             )));
     }
     let id = new_id(context, kind, &spec.name)?;
-    let changes = vec![put_change(build_secret_or_config(
-        kind,
-        &id,
-        spec.clone(),
-        1,
-    ))];
-    Ok(context.respond(kind, &id, changes, Vec::new()))
+    let changes = vec![put_revision(kind, &id, spec.clone(), 1)];
+    Ok(context.respond(kind, &id, changes))
 }
 
 pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<ExecutedWrite> {
@@ -80,20 +74,15 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execute
         check_same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
-        let new = put_change(build_secret_or_config(kind, &id, spec, revision + 1));
+        let new = put_revision(kind, &id, spec, revision + 1);
         return Ok(update_services(context, verb, &found, &id, vec![new]));
     }
     let mut changes = Vec::new();
     if spec != *old {
-        changes.push(put_change(build_secret_or_config(
-            kind,
-            found.id(),
-            spec,
-            revision,
-        )));
+        changes.push(put_revision(kind, found.id(), spec, revision));
     }
     if given.data.is_empty() {
-        return Ok(context.respond(kind, found.id(), changes, Vec::new()));
+        return Ok(context.respond(kind, found.id(), changes));
     }
     // Content is unchanged, but services that still use an older revision are updated.
     Ok(update_services(context, verb, &found, found.id(), changes))
@@ -161,7 +150,7 @@ fn update_services(
     names.sort();
     changes.extend(moved.into_iter().map(|(_, after)| put_change(after)));
     changes.extend(unused);
-    let execution = context.respond(kind, new, changes, Vec::new());
+    let execution = context.respond(kind, new, changes);
     execution.with_related_objects(names)
 }
 
@@ -185,31 +174,25 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
     let found = resolve_file(context, kind, &verb.reference)?;
     let name = found.name();
     let about = format!("{word} {name}");
-    let going = if found.superseded_by().is_empty() {
+    let removed = if found.superseded_by().is_empty() {
         file::revisions(context.world, kind, found.name())
     } else {
         vec![found.clone()]
     };
     let mut users = BTreeSet::new();
-    let mut fallen_back_on = BTreeSet::new();
+    let mut needed_for_rollback = BTreeSet::new();
     let mut keepers = BTreeSet::new();
-    for revision in &going {
-        users.extend(file::referencing_services(context.world, revision.id()));
-        fallen_back_on.extend(file::services_with_rollback_reference(
-            context.world,
-            revision.id(),
-        ));
-        let keeping = context.world.services_retaining_file(revision.id());
+    let world = context.world;
+    for id in removed.iter().map(|revision| revision.id()) {
+        users.extend(file::referencing_services(world, id));
+        needed_for_rollback.extend(file::services_with_rollback_reference(world, id));
+        let keeping = world.services_retaining_file(id);
         keepers.extend(keeping.map(|s| s.name().to_owned()));
     }
     if let Some(first) = users.first() {
-        let services = if users.len() == 1 {
-            "service"
-        } else {
-            "services"
-        };
+        let plural = if users.len() == 1 { "" } else { "s" };
         let all = Vec::from_iter(users.iter().map(String::as_str)).join(", ");
-        let message = format!("{word} '{name}' is in use by the following {services}: {all}");
+        let message = format!("{word} '{name}' is in use by the following service{plural}: {all}");
         let hint = format!(
             "remove it from those services first: skep service update \
                 --{word}-rm {name} {first}"
@@ -225,8 +208,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
              --no-scale";
         return Err(Error::precondition(message).on(about).hint(hint));
     }
-    if let Some(service) = fallen_back_on.first() {
-        let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
+    if let Some(service) = needed_for_rollback.first() {
+        let names: Vec<&str> = needed_for_rollback.iter().map(String::as_str).collect();
         return Err(Error::precondition(format!(
             "{word} '{name}' is needed to roll back the update in progress of these services: {}",
             names.join(", ")
@@ -241,35 +224,30 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
         format!("service {service} used {about} before its last update: it cannot be rolled back")
     };
     let warnings = keepers.iter().map(warning).collect();
-    let changes = going.iter().map(|r| removal(kind, r.id())).collect();
-    Ok(context.acknowledge(found.id(), changes, warnings))
+    let changes = removed.iter().map(|r| removal(kind, r.id())).collect();
+    Ok(context
+        .acknowledge(found.id(), changes)
+        .with_warnings(warnings))
 }
 
 /// Removes superseded revisions without references; with `all`, also secrets and configs of which
 /// no revision is referenced.
 pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
+    let world = context.world;
     let all: Vec<File> = if kind == Kind::Secret {
-        let secrets = context.world.secrets();
-        secrets.map(|s| s.clone() as File).collect()
+        world.secrets().map(|s| s.clone() as File).collect()
     } else {
         // Of Kubernetes objects, only superseded revisions are pruned.
-        let world = context.world;
         let configs = world.configs_and_kube_objects(|id, c| {
             world.config(id).is_some() || !c.superseded_by.is_empty()
         });
         configs.into_iter().map(|c| c as File).collect()
     };
-    let is_kept = |file: &File| {
-        context
-            .world
-            .services_retaining_file(file.id())
-            .next()
-            .is_some()
-    };
+    let is_kept = |file: &File| world.services_retaining_file(file.id()).next().is_some();
     let kept = all.iter().filter(|f| is_kept(f));
     let kept_names: BTreeSet<String> = kept.map(|f| f.name().to_lowercase()).collect();
-    let going: Vec<&str> = all
+    let removed: Vec<&str> = all
         .iter()
         .filter(|file| {
             if file.superseded_by().is_empty() {
@@ -280,9 +258,9 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executed
         })
         .map(|file| file.id())
         .collect();
-    let changes = going.iter().map(|id| removal(kind, id)).collect();
-    let execution = context.acknowledge("", changes, Vec::new());
-    Ok(execution.with_related_objects(going.into_iter().map(str::to_owned).collect()))
+    let changes = removed.iter().map(|id| removal(kind, id)).collect();
+    let execution = context.acknowledge("", changes);
+    Ok(execution.with_related_objects(removed.into_iter().map(str::to_owned).collect()))
 }
 
 fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
@@ -312,23 +290,22 @@ fn revision_number(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
     }
 }
 
-fn build_secret_or_config(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
+/// Returns the change that stores a revision of a secret or config.
+fn put_revision(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Change {
     let meta = Some(new_meta(id.to_owned()));
     let (spec, superseded_by) = (Some(spec), String::new());
     match kind {
-        Kind::Secret => Secret {
+        Kind::Secret => put_change(Secret {
             meta,
             spec,
             revision,
             superseded_by,
-        }
-        .into(),
-        _ => Config {
+        }),
+        _ => put_change(Config {
             meta,
             spec,
             revision,
             superseded_by,
-        }
-        .into(),
+        }),
     }
 }

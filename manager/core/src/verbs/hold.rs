@@ -79,7 +79,7 @@ pub(super) fn update_slot_lock(context: &Context<'_>, verb: &HoldSlot) -> Result
     holds.sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
     let mut changes = put_if_changed(Some(found), service);
     changes.extend(patches);
-    Ok(context.respond(Kind::Service, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Service, found.id(), changes))
 }
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.

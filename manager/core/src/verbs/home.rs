@@ -59,12 +59,9 @@ pub(super) fn unbind_slots(
         };
         let node = context.world.node(&home.node_id);
         let key = slot_key(service.id(), *slot);
-        let runs = context.world.tasks_in_slot(&key).any(|t| {
-            t.is_live()
-                && t.node_id == home.node_id
-                && node.is_some_and(|n| n.state() != NodeState::Down)
-        });
-        if let Some(node) = node.filter(|_| runs) {
+        let mut tasks = context.world.tasks_in_slot(&key);
+        let runs = tasks.any(|t| t.is_live() && t.node_id == home.node_id);
+        if let Some(node) = node.filter(|node| runs && node.state() != NodeState::Down) {
             let message = format!(
                 "task {}.{slot} is running on {}, the node that holds its volume",
                 service.name(),

@@ -106,6 +106,6 @@ pub(super) fn regenerate_for_root(
 fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> ExecutedWrite {
     let id = next.id().to_owned();
     let changes = put_if_changed(context.world.cluster(), next);
-    let execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
+    let execution = context.respond(Kind::Cluster, &id, changes);
     execution.with_related_objects(vec![token_id.to_owned()])
 }

@@ -4,7 +4,7 @@
 
 use prost::Message;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, ContainerSpec, Placement, Service, ServiceSpec, change, object};
+use skep_proto::v1::{Change, ContainerSpec, Service, ServiceSpec, change, object};
 use skep_proto::{Code, Error, Result};
 
 use super::size_budget;
@@ -67,19 +67,19 @@ const LIMITS: &[SpecLimit] = &[
         "task.placement.constraints",
         500,
         "bytes in one entry",
-        |s| max_len(task_placements(s).flat_map(|p| &p.constraints)),
+        |s| max_len(s.placement().into_iter().flat_map(|p| &p.constraints)),
     ),
     (
         "task.placement.affinities",
         500,
         "bytes in one topology label",
         |s| {
-            let affinities = task_placements(s).flat_map(|p| &p.affinities);
+            let affinities = s.placement().into_iter().flat_map(|p| &p.affinities);
             max_len(affinities.map(|a| &a.topology))
         },
     ),
     ("task.placement.platforms", LIST_BYTES_MAX, "bytes", |s| {
-        let platforms = task_placements(s).flat_map(|p| &p.platforms);
+        let platforms = s.placement().into_iter().flat_map(|p| &p.platforms);
         platforms
             .map(|p| joined_len(&[&p.os, &p.architecture]))
             .sum()
@@ -138,10 +138,6 @@ const LIMITS: &[SpecLimit] = &[
         task_port_settings(s.endpoint.as_ref()).0.len()
     }),
 ];
-
-fn task_placements(spec: &ServiceSpec) -> impl Iterator<Item = &Placement> {
-    spec.task.iter().flat_map(|task| &task.placement)
-}
 
 fn sum_over_containers(spec: &ServiceSpec, count: fn(&ContainerSpec) -> usize) -> usize {
     spec.containers().map(count).sum()

@@ -61,6 +61,12 @@ pub struct ExecutedWrite {
 }
 
 impl ExecutedWrite {
+    /// Sets the warnings of the response.
+    fn with_warnings(mut self, warnings: Vec<String>) -> Self {
+        self.response.warnings = warnings;
+        self
+    }
+
     /// Sets the names or ids of further objects that the response lists.
     fn with_related_objects(mut self, related: Vec<String>) -> Self {
         self.response.related = related;
@@ -129,10 +135,8 @@ impl rights::Rights {
 /// change of the spec, so that its replica would differ from the others'. Old versions do not
 /// report their version.
 fn has_outdated_manager(world: &World) -> bool {
-    let managers = world.nodes().filter(|node| node.manager.is_some());
-    managers
-        .filter_map(|node| node.description.as_ref())
-        .any(|d| d.resources.is_some() && d.skep_version.is_empty())
+    let mut descriptions = world.managers().flat_map(|node| &node.description);
+    descriptions.any(|d| d.resources.is_some() && d.skep_version.is_empty())
 }
 
 /// Returns the kind of object that a write operation updates.
@@ -166,7 +170,9 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: ExecutedWrite
     }
     let mut changes = execution.changes;
     changes.push(put_change(object));
-    let renewed = context.respond(kind, id, changes, execution.response.warnings);
+    let renewed = context
+        .respond(kind, id, changes)
+        .with_warnings(execution.response.warnings);
     renewed.with_related_objects(execution.response.related)
 }
 
@@ -245,34 +251,29 @@ impl Context<'_> {
     }
 
     /// Builds the response with one object, as it is once `changes` are applied.
-    fn respond(
-        &self,
-        kind: Kind,
-        id: &str,
-        mut changes: Vec<Change>,
-        warnings: Vec<String>,
-    ) -> ExecutedWrite {
+    fn respond(&self, kind: Kind, id: &str, mut changes: Vec<Change>) -> ExecutedWrite {
         owners::record_owners(self.world, &mut changes);
         let after = self.state_after_changes(&changes);
-        let mut execution = self.acknowledge(id, changes, warnings);
+        let mut execution = self.acknowledge(id, changes);
         execution.response.object = response_object(&after, kind, id);
         execution.response.version = after.version();
         execution
     }
 
-    /// Builds the response to a worker's report. Omits the changed object, which workers ignore.
-    fn acknowledge(&self, id: &str, changes: Vec<Change>, warnings: Vec<String>) -> ExecutedWrite {
-        let version = self.world.version() + u64::from(!changes.is_empty());
-        ExecutedWrite {
-            changes,
-            response: WriteResponse {
-                id: id.to_owned(),
-                object: None,
-                warnings,
-                version,
-                related: Vec::new(),
-            },
-        }
+    /// Stores one object, and builds the response with it.
+    fn store(&self, object: impl Identified + Into<Object>) -> ExecutedWrite {
+        let (kind, id) = (object.kind(), object.id().to_owned());
+        self.respond(kind, &id, vec![put_change(object)])
+    }
+
+    /// Builds a response without an object, as for removals and for workers' reports.
+    fn acknowledge(&self, id: &str, changes: Vec<Change>) -> ExecutedWrite {
+        let response = WriteResponse {
+            id: id.to_owned(),
+            version: self.world.version() + u64::from(!changes.is_empty()),
+            ..WriteResponse::default()
+        };
+        ExecutedWrite { changes, response }
     }
 }
 

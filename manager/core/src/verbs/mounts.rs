@@ -1,6 +1,6 @@
 //! Checks the mounts of a service against the volumes that exist, and says what a change means for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::grants::stack_from_labels;
 use skep_proto::names::NamedEnum;
@@ -41,6 +41,7 @@ pub(super) fn check_against_volumes(
     let was_singleton = before
         .and_then(|s| s.spec.as_ref())
         .is_none_or(is_singleton);
+    let about = |error: Error| error.on(format!("service {}", spec.name));
     let mut warnings = Vec::new();
     for (name, mount) in current_volumes(&service, slot) {
         let is_new = !old.contains_key(&name);
@@ -49,16 +50,14 @@ pub(super) fn check_against_volumes(
             continue;
         };
         if is_new {
-            check_owner(volume, spec)
-                .map_err(|error| error.on(format!("service {}", spec.name)))?;
+            check_owner(volume, spec).map_err(about)?;
         }
         let is_same = |old: &&Mount| {
             (&old.volume_driver, &old.volume_options)
                 == (&mount.volume_driver, &mount.volume_options)
         };
         if !old.get(&name).is_some_and(is_same) {
-            check_driver(world, volume, mount)
-                .map_err(|error| error.on(format!("service {}", spec.name)))?;
+            check_driver(world, volume, mount).map_err(about)?;
         }
         if !is_singleton(spec) && (was_singleton || is_new) && !varies_by_slot(&mount.source) {
             warnings.extend(multi_task_warning(world, volume, spec, mount, is_new));
@@ -98,10 +97,8 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     let is_unknown =
         volume.kind() == VolumeKind::Shared && !is_shared_storage(&volume.driver, &volume.options);
     let reporting = world.nodes_reporting_volume(name);
-    let mut hosts: Vec<&str> = reporting.map(|node| node_name(node)).collect();
+    let mut hosts: BTreeSet<&str> = reporting.map(|node| node_name(node)).collect();
     hosts.extend(volume.current_copy().map(|copy| copy.hostname.as_str()));
-    hosts.sort_unstable();
-    hosts.dedup();
     if !asks || is_same || is_unknown || volume.service_name.is_empty() || hosts.is_empty() {
         return Ok(());
     }

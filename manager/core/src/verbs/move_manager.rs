@@ -42,7 +42,7 @@ pub(super) fn change_manager_addr(
             .hint(format!("if {other} has moved, change its address first")));
     }
     if addr == manager.addr {
-        return Ok(context.respond(Kind::Node, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Node, found.id(), Vec::new()));
     }
     let patch = NodePatch {
         id: found.id().to_owned(),
@@ -52,5 +52,5 @@ pub(super) fn change_manager_addr(
         }),
         ..NodePatch::default()
     };
-    Ok(context.respond(Kind::Node, found.id(), vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, found.id(), vec![patch_node(patch)]))
 }

@@ -1,5 +1,6 @@
 //! Write operations on networks: create, remove, prune. A network's spec is immutable.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
@@ -43,8 +44,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
         return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     let new = build_network(context, context.world, spec).map_err(|e| e.on(about))?;
-    let id = new.id().to_owned();
-    Ok(context.respond(Kind::Network, &id, vec![put_change(new)], warnings))
+    Ok(context.store(new).with_warnings(warnings))
 }
 
 /// Returns the ingress network of a new swarm.
@@ -77,7 +77,7 @@ fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Re
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<ExecutedWrite> {
     let found = resolve::network(context.world, &verb.network)?;
     if found.removed {
-        return Ok(context.acknowledge(found.id(), Vec::new(), Vec::new()));
+        return Ok(context.acknowledge(found.id(), Vec::new()));
     }
     let users = NetworkUsers::find(context.world, found);
     check_unused(found, &users)?;
@@ -101,7 +101,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         )));
     }
     let change = removal_change(context.world, found);
-    Ok(context.acknowledge(found.id(), vec![change], warnings))
+    Ok(context
+        .acknowledge(found.id(), vec![change])
+        .with_warnings(warnings))
 }
 
 /// Returns a live task on the network, if there is one.
@@ -119,8 +121,8 @@ fn live_task_on_network<'a>(world: &'a World, network: &Network) -> Option<&'a A
 /// Removes the network. While tasks on it are still ending,
 /// it stays as a tombstone that reserves its subnet.
 fn removal_change(world: &World, network: &Network) -> Change {
-    let mut rooms = network.subnets.iter().filter_map(AddressRange::for_subnet);
-    if rooms.any(|room| world.addresses().any_allocated(&room)) {
+    let mut ranges = network.subnets.iter().filter_map(AddressRange::for_subnet);
+    if ranges.any(|range| world.addresses().any_allocated(&range)) {
         return put_change(Network {
             removed: true,
             ..network.clone()
@@ -132,10 +134,7 @@ fn removal_change(world: &World, network: &Network) -> Change {
 fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
     let name = found.name();
     let about = format!("network {name}");
-    let joined = |names: &std::collections::BTreeSet<String>| {
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        names.join(", ")
-    };
+    let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(", ");
     if let Some(first) = users.now.first() {
         let services = match users.now.len() {
             1 => "service",
@@ -197,6 +196,6 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         pruned.push(network);
     }
     let changes = pruned.iter().map(|n| removal_change(context.world, n));
-    let execution = context.acknowledge("", changes.collect(), Vec::new());
+    let execution = context.acknowledge("", changes.collect());
     Ok(execution.with_related_objects(pruned.iter().map(|n| n.name().to_owned()).collect()))
 }

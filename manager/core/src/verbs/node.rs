@@ -56,7 +56,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execute
         }
     }
     let changes = put_if_changed(Some(found), node);
-    Ok(context.respond(Kind::Node, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Node, found.id(), changes))
 }
 
 /// Registers a node. Idempotent; the spec of a known node is not changed.
@@ -71,7 +71,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
     }
     let known = context.world.node(id);
     let number = known.map_or(0, |known| known.number);
-    let accepted = |said| description::sanitize(context.world, number, said);
+    let accepted = |reported| description::sanitize(context.world, number, reported);
     let description = asked.description.as_ref().map(accepted).transpose()?;
     let node = match known {
         Some(known) => Node {
@@ -96,7 +96,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
         },
     };
     let changes = put_if_changed(known, node);
-    Ok(context.respond(Kind::Node, id, changes, Vec::new()))
+    Ok(context.respond(Kind::Node, id, changes))
 }
 
 /// Records that a node entered or left the Raft group.
@@ -108,12 +108,12 @@ pub(super) fn set_manager_status(
     let Some(node) = context.world.node(id) else {
         return match &verb.manager {
             Some(_) => Err(Error::not_found("node", id)),
-            None => Ok(context.acknowledge(id, Vec::new(), Vec::new())),
+            None => Ok(context.acknowledge(id, Vec::new())),
         };
     };
     let manager = verb.manager.clone().map(without_live_fields);
     if node.manager == manager {
-        return Ok(context.respond(Kind::Node, id, Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Node, id, Vec::new()));
     }
     let patch = NodePatch {
         id: id.clone(),
@@ -121,7 +121,7 @@ pub(super) fn set_manager_status(
         manager,
         ..NodePatch::default()
     };
-    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)]))
 }
 
 /// Returns the part of a manager's status that is stored; the rest is added in responses.
@@ -162,7 +162,7 @@ pub(super) fn record_certificate(
         newest_cert_at_ns: Some(context.now),
         ..NodePatch::default()
     };
-    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)]))
 }
 
 /// Returns the node that sent a report, unless it is unknown or was removed.

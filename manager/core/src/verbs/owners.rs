@@ -8,7 +8,8 @@ use skep_proto::grants::{Quota, StackOwned};
 use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, FileSpec, Kind, Meta, Object, SetGrant, SetOwner, StackGrant, change, object,
+    Change, Cluster, FileSpec, Kind, Network, Object, Secret, Service, SetGrant, SetOwner,
+    StackGrant, SwarmVolume, change, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -55,11 +56,10 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
 
 /// Transfers an object to a stack, or takes it out of its stack.
 pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Result<ExecutedWrite> {
-    let (world, stack) = (context.world, verb.stack.as_str());
-    let stack = if stack == KUBE_DEFAULT_SPACE {
-        ""
-    } else {
-        stack
+    let world = context.world;
+    let stack = match verb.stack.as_str() {
+        KUBE_DEFAULT_SPACE => "",
+        stack => stack,
     };
     if !stack.is_empty() {
         check::check_dns_name("stack", stack)?;
@@ -73,15 +73,13 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
     let relabel_file = |spec: &mut FileSpec| relabel(&mut spec.labels);
     let object: Object = match verb.kind() {
         Kind::Service => {
-            let mut service =
-                Arc::unwrap_or_clone(resolve::service(world, &verb.reference)?.clone());
+            let mut service = Service::clone(resolve::service(world, &verb.reference)?);
             // A rollback does not undo the transfer.
             service.specs_mut().for_each(|s| relabel(&mut s.labels));
             service.into()
         }
         Kind::Network => {
-            let mut network =
-                Arc::unwrap_or_clone(resolve::network(world, &verb.reference)?.clone());
+            let mut network = Network::clone(resolve::network(world, &verb.reference)?);
             if network.is_ingress() {
                 let message = "the ingress network cannot belong to a stack";
                 return Err(Error::precondition(message));
@@ -90,7 +88,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
             network.into()
         }
         Kind::Secret => {
-            let mut secret = Arc::unwrap_or_clone(resolve::secret(world, &verb.reference)?.clone());
+            let mut secret = Secret::clone(resolve::secret(world, &verb.reference)?);
             secret.spec.iter_mut().for_each(relabel_file);
             secret.into()
         }
@@ -108,10 +106,10 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
             config.into()
         }
         Kind::Volume => {
-            let mut volume = Arc::unwrap_or_clone(resolve::volume(world, &verb.reference)?.clone());
+            let mut volume = SwarmVolume::clone(resolve::volume(world, &verb.reference)?);
             stack.clone_into(&mut volume.stack);
             // Keeps the planner from giving it to the stack of a service that mounts it.
-            volume.meta.get_or_insert_with(Meta::default).owner = Some(stack.to_owned());
+            volume.meta.get_or_insert_default().owner = Some(stack.to_owned());
             volume.into()
         }
         _ => {
@@ -120,7 +118,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
         }
     };
     let id = object.id().to_owned();
-    Ok(context.respond(verb.kind(), &id, vec![put_change(object)], Vec::new()))
+    Ok(context.respond(verb.kind(), &id, vec![put_change(object)]))
 }
 
 /// Replaces the grant of a stack. Services that exceed it keep running.
@@ -136,7 +134,7 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
         );
         return Err(Error::new(Code::OutOfSequence, message).hint("try again"));
     }
-    let mut next = Arc::unwrap_or_clone(found.clone());
+    let mut next = Cluster::clone(found);
     next.grants.retain(|other| other.stack != grant.stack);
     if *grant != next.stack_grant(&grant.stack) {
         let at = next.grants.partition_point(|g| g.stack < grant.stack);
@@ -161,7 +159,9 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     });
     let warnings = exceeded.collect();
     let changes = put_if_changed(Some(found), next);
-    Ok(context.acknowledge(&grant.stack, changes, warnings))
+    Ok(context
+        .acknowledge(&grant.stack, changes)
+        .with_warnings(warnings))
 }
 
 fn validate_grant(grant: &StackGrant) -> Result<()> {

@@ -26,11 +26,13 @@ pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Resul
             }
             rebalance_service(context, service, left, &mut changes, &mut lines);
         }
-        return Ok(context.acknowledge("", changes, lines));
+        return Ok(context.acknowledge("", changes).with_warnings(lines));
     }
     let service = resolve::service(context.world, &verb.service)?;
     rebalance_service(context, service, verb.max_moves, &mut changes, &mut lines);
-    Ok(context.respond(Kind::Service, service.id(), changes, lines))
+    Ok(context
+        .respond(Kind::Service, service.id(), changes)
+        .with_warnings(lines))
 }
 
 fn rebalance_service(

@@ -90,12 +90,10 @@ fn resolve_network(world: &World, field: &str, reference: &str) -> Result<String
     if is_predefined(reference) {
         return Ok(reference.to_owned());
     }
-    let found = find::network(world, reference).and_then(|network| {
-        if network.removed {
-            return Err(Error::not_found("network", reference));
-        }
-        Ok(network)
-    });
+    let found = match find::network(world, reference) {
+        Ok(network) if network.removed => Err(Error::not_found("network", reference)),
+        found => found,
+    };
     let found = found.map_err(|e| {
         let hint = match e.code() {
             Code::NotFound => format!("create it first: skep network create {reference}"),

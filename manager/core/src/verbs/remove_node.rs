@@ -49,5 +49,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execute
             format_volume_names(&stranded)
         )
     });
-    Ok(context.acknowledge(id, changes, warning.into_iter().collect()))
+    Ok(context
+        .acknowledge(id, changes)
+        .with_warnings(warning.into_iter().collect()))
 }

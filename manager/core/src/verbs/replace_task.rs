@@ -31,5 +31,5 @@ pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execu
         is_earlier || task.id() == found.id()
     });
     let changes = gone.map(|task| request_task_removal(task.id())).collect();
-    Ok(context.respond(Kind::Service, &found.service_id, changes, Vec::new()))
+    Ok(context.respond(Kind::Service, &found.service_id, changes))
 }

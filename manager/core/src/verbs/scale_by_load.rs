@@ -1,7 +1,5 @@
 //! Changes of a service's replicas that no operator asks for: by load, to zero, and back.
 
-use std::sync::Arc;
-
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     ScaleByLoad, Service, Sleep, UpdateStatus, scale_by_load::Step, update_status::State,
@@ -49,7 +47,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execute
     for spec in service.spec.iter().chain(&service.previous_spec) {
         addresses::validate(spec).map_err(|e| e.on(format!("service {}", found.name())))?;
     }
-    Ok(context.acknowledge(found.id(), vec![put_change(service)], Vec::new()))
+    Ok(context.acknowledge(found.id(), vec![put_change(service)]))
 }
 
 /// Wakes a sleeping service whose tasks `updated` changes. Its first task is then monitored like that
@@ -81,15 +79,11 @@ pub(super) fn wake_for_update(
 
 /// Records how long the connection that started the first task was held. Ignores later reports of
 /// other connections.
-fn record_wake_latency(
-    context: &Context<'_>,
-    found: &Arc<Service>,
-    waited_ns: i64,
-) -> ExecutedWrite {
-    let mut service = Arc::unwrap_or_clone(found.clone());
-    let first = service.scaled.as_mut();
-    let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);
-    let changes = first.map(|last| last.waited_ns = waited_ns);
-    let changes = changes.map(|()| put_change(service)).into_iter().collect();
-    context.acknowledge(found.id(), changes, Vec::new())
+fn record_wake_latency(context: &Context<'_>, found: &Service, waited_ns: i64) -> ExecutedWrite {
+    let mut service = found.clone();
+    match &mut service.scaled {
+        Some(last) if last.from == 0 && last.waited_ns == 0 => last.waited_ns = waited_ns,
+        _ => return context.acknowledge(found.id(), Vec::new()),
+    }
+    context.acknowledge(found.id(), vec![put_change(service)])
 }

@@ -5,26 +5,18 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{CreateService, Kind, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
-use super::{
-    Context, ExecutedWrite, mounts, new_meta, put_change, references, remove as removal, template,
-};
+use super::{Context, ExecutedWrite, mounts, new_meta, references, remove as removal, template};
 use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::fit::constraint::{Constraint, KEYS};
 use crate::resolve;
-use crate::state::{check, network, service};
+use crate::state::{World, check, network, service};
 
 /// Creates a service. The planner creates its tasks.
 pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<ExecutedWrite> {
     let mut spec = check::required("spec", verb.spec.clone())?;
-    references::resolve(context.world, &mut spec)?;
-    let mut warnings = validate_spec(&spec)?;
-    warnings.extend(service::depend::check_order(context.world, &spec)?);
-    warnings.extend(missing_destination_warning(context.world, &spec));
-    warnings.extend(backup_limit_warning(context.world, &spec));
+    let mut warnings = resolve_and_validate(context.world, &mut spec)?;
     warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
-    service::check_ports_free(context.world, "", &spec)
-        .map_err(|e| e.on(format!("service {}", spec.name)))?;
-    network::static_addresses::check_available(context.world, "", &spec)
+    check_conflicts(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     if let Some(other) = context.world.service_named(&spec.name) {
         let (name, id) = (other.name(), other.id());
@@ -48,40 +40,49 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         return Err(Error::internal(message).hint("try again"));
     }
     let mut new = Service {
-        meta: Some(new_meta(id.clone())),
+        meta: Some(new_meta(id)),
         ..Service::default()
     };
     template::set_initial_template(context, &mut new, &spec);
     new.wording = service::original_spec(written, &spec);
     new.spec = Some(spec);
     service::job::start(&mut new, context.now);
-    Ok(context.respond(Kind::Service, &id, vec![put_change(new)], warnings))
+    Ok(context.store(new).with_warnings(warnings))
 }
 
 /// Removes a service. Its name can be reused at once; the planner ends its tasks.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
-    let id = found.id().to_owned();
-    let mut changes = vec![removal(Kind::Service, &id)];
-    changes.extend(references::remove_unused_revisions(
-        context,
-        [(&**found, None)],
-        None,
-    ));
-    Ok(context.acknowledge(&id, changes, Vec::new()))
+    let unused = references::remove_unused_revisions(context, [(&**found, None)], None);
+    let mut changes = vec![removal(Kind::Service, found.id())];
+    changes.extend(unused);
+    Ok(context.acknowledge(found.id(), changes))
+}
+
+/// Resolves the references of a new or updated spec, and validates it. Returns warnings.
+pub(super) fn resolve_and_validate(world: &World, spec: &mut ServiceSpec) -> Result<Vec<String>> {
+    references::resolve(world, spec)?;
+    let mut warnings = validate_spec(spec)?;
+    warnings.extend(service::depend::check_order(world, spec)?);
+    warnings.extend(missing_destination_warning(world, spec));
+    warnings.extend(backup_limit_warning(world, spec));
+    Ok(warnings)
+}
+
+/// Fails if a port or static address of the spec is taken. `id` is the service's; empty for a new one.
+pub(super) fn check_conflicts(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
+    service::check_ports_free(world, id, spec)?;
+    network::static_addresses::check_available(world, id, spec)
 }
 
 /// Validates a spec against every rule. Returns warnings.
 pub(super) fn validate_spec(spec: &ServiceSpec) -> Result<Vec<String>> {
-    let object = |error: Error| {
-        if error.object.is_empty() && !spec.name.is_empty() {
-            error.on(format!("service {}", spec.name))
-        } else {
-            error
-        }
+    let object = |error: Error| match spec.name.as_str() {
+        "" => error,
+        name => error.or_on(format!("service {name}")),
     };
     let warnings = service::validate(spec).map_err(object)?;
-    let placement = spec.task.iter().flat_map(|task| &task.placement);
+    let placement = spec.placement().into_iter();
     for (i, constraint) in placement.flat_map(|p| &p.constraints).enumerate() {
         if let Err(error) = Constraint::parse(constraint) {
             let field = format!("task.placement.constraints[{i}]");

@@ -45,7 +45,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
         0 => context.world.attachment_index().next_free_node_number(),
         number => number,
     };
-    let accepted = |said| description::sanitize(context.world, number, said);
+    let accepted = |reported| description::sanitize(context.world, number, reported);
     let description = verb.description.as_ref().map(accepted).transpose();
     let mut description = description.map_err(|e| e.on(format!("node {id}")))?;
     if let Some(used) = description.as_mut().and_then(|d| d.host_use.as_mut()) {
@@ -68,7 +68,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
     if stored.awaited {
         changes.extend(adopt_tasks::adopt_tasks(context, id, &verb.running));
     }
-    Ok(context.acknowledge(id, changes, warnings))
+    Ok(context.acknowledge(id, changes).with_warnings(warnings))
 }
 
 /// Removes the ports on which the engine listens for the node's tasks: they are free again with these.
@@ -119,15 +119,11 @@ fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> V
 /// Marks nodes as lost, because their sessions broke or fell silent, or because a new leader has
 /// yet to hear from them.
 pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<ExecutedWrite> {
-    let state = NodeState::try_from(verb.state)
-        .ok()
-        .filter(|s| *s != NodeState::Ready)
-        .ok_or_else(|| {
-            Error::invalid(
-                "state",
-                "the state of a lost node must be down, suspect or unknown",
-            )
-        })?;
+    let state = NodeState::try_from(verb.state).ok();
+    let Some(state) = state.filter(|s| *s != NodeState::Ready) else {
+        let message = "the state of a lost node must be down, suspect or unknown";
+        return Err(Error::invalid("state", message));
+    };
     let mut changes = Vec::new();
     for id in &verb.node_ids {
         let Some(found) = context.world.node(id) else {
@@ -161,7 +157,7 @@ pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<
             ..NodePatch::default()
         }));
     }
-    Ok(context.acknowledge("", changes, Vec::new()))
+    Ok(context.acknowledge("", changes))
 }
 
 /// Applies a batch of task statuses from one node.
@@ -171,7 +167,9 @@ pub(super) fn report_statuses(
 ) -> Result<ExecutedWrite> {
     let mut warnings = Vec::new();
     let changes = status_patches(context, &verb.node_id, &verb.reports, &mut warnings);
-    Ok(context.acknowledge(&verb.node_id, changes, warnings))
+    Ok(context
+        .acknowledge(&verb.node_id, changes)
+        .with_warnings(warnings))
 }
 
 /// Returns one patch per task whose status changes. Ignores reports about unknown tasks

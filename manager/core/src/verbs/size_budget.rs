@@ -58,8 +58,10 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> 
     if response.object.as_ref().and_then(Object::kind) != Some(Kind::Service) {
         return ExecutedWrite { changes, response };
     }
-    let answered = context.respond(Kind::Service, &response.id, changes, response.warnings);
-    answered.with_related_objects(response.related)
+    let execution = context
+        .respond(Kind::Service, &response.id, changes)
+        .with_warnings(response.warnings);
+    execution.with_related_objects(response.related)
 }
 
 /// Fails if there is no room for the service.
@@ -137,8 +139,7 @@ fn requested_size(service: &Service) -> usize {
 /// and stored the homes of its slots.
 fn planned_size(service: &Service) -> usize {
     let spec = service.spec.as_ref();
-    let endpoint = spec.and_then(|spec| spec.endpoint.as_ref());
-    let ports = endpoint.map_or(&[][..], |endpoint| endpoint.ports.as_slice());
+    let ports = spec.map_or(&[][..], |spec| spec.ports());
     let open = ports.iter().filter(|port| port.published_port == 0).count();
     let own = service
         .encoded_len()

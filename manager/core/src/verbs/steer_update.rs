@@ -6,7 +6,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, put_change, update_service};
+use super::{Context, ExecutedWrite, update_service};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
@@ -29,30 +29,20 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
             let service = update_service::roll_back(context, found, follow_image::ABORTED)?;
-            return Ok(context.respond(
-                Kind::Service,
-                found.id(),
-                vec![put_change(service)],
-                Vec::new(),
-            ));
+            return Ok(context.store(service));
         }
         // Idempotent: the update is in that state already.
         (Action::Pause, Some(State::Paused | State::RollbackPaused))
         | (Action::Promote, Some(State::Updating))
         | (Action::Resume, Some(State::Updating | State::RollbackStarted))
         | (Action::Abort, Some(State::RollbackStarted)) => {
-            return Ok(context.respond(Kind::Service, found.id(), Vec::new(), Vec::new()));
+            return Ok(context.respond(Kind::Service, found.id(), Vec::new()));
         }
         (action, state) => return Err(invalid_action_error(found, action, state)),
     };
     let mut service = Service::clone(found);
     service.update_status = Some(status);
-    Ok(context.respond(
-        Kind::Service,
-        found.id(),
-        vec![put_change(service)],
-        Vec::new(),
-    ))
+    Ok(context.store(service))
 }
 
 fn has_canaries(service: &Service) -> bool {

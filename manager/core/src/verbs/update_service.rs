@@ -1,8 +1,6 @@
 //! Updates a service: a new spec, a rollback to the previous one, or a new number of
 //! replicas.
 
-use std::sync::Arc;
-
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     ContainerSpec, Kind, Replicated, ReplicatedJob, ScaleService, Service, ServiceSpec,
@@ -10,20 +8,18 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::service::validate_spec;
+use super::service::{check_conflicts, resolve_and_validate};
 use super::{
     Context, ExecutedWrite, check_version, home, mounts, put_change, references, scale_by_load,
     steer_update, template,
 };
-use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
+use crate::explain::volume_backups::backup_limit_warning;
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::check;
-use crate::state::network::static_addresses;
-use crate::state::service::depend::check_order;
 use crate::state::service::{
-    REPLICAS_MAX, addresses, canonical_service_spec, check_ports_free, job, keep_original_form,
-    original_spec, registry,
+    REPLICAS_MAX, addresses, canonical_service_spec, job, keep_original_form, original_spec,
+    registry,
 };
 use crate::state::update_phase::is_updating;
 
@@ -58,18 +54,12 @@ pub(super) fn update(
     }
     // Only the commands `start` and `stop` change whether a service is stopped.
     spec.stopped = old.stopped;
-    references::resolve(context.world, &mut spec)?;
-    let mut warnings = validate_spec(&spec)?;
-    warnings.extend(check_order(context.world, &spec)?);
-    warnings.extend(missing_destination_warning(context.world, &spec));
-    warnings.extend(backup_limit_warning(context.world, &spec));
+    let mut warnings = resolve_and_validate(context.world, &mut spec)?;
     let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
     }
-    check_ports_free(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
-    static_addresses::check_available(context.world, found.id(), &spec)
-        .map_err(|e| e.on(object.as_str()))?;
+    check_conflicts(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {
         return Err(
             Error::new(Code::Unsupported, "renaming services is not supported")
@@ -104,7 +94,9 @@ pub(super) fn update(
     let abandoned = home::unbind_slots(context, &mut service, &verb.reset_homes)?;
     let mut changes = build_response(context, found, service).changes;
     changes.extend(abandoned.into_iter().map(put_change));
-    Ok(context.respond(Kind::Service, found.id(), changes, warnings))
+    Ok(context
+        .respond(Kind::Service, found.id(), changes)
+        .with_warnings(warnings))
 }
 
 /// Sets the number of replicas, whatever else changed in between. Scaling neither ends nor
@@ -131,11 +123,11 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         }),
     });
     if old.mode == mode {
-        return Ok(context.respond(Kind::Service, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Service, found.id(), Vec::new()));
     }
     let spec = ServiceSpec { mode, ..old };
     addresses::validate(&spec).map_err(|e| e.on(object))?;
-    let mut service = Arc::unwrap_or_clone(found.clone());
+    let mut service = Service::clone(found);
     if is_updating(found) {
         set_mode(&mut service.previous_wording, mode);
         if let Some(previous) = &mut service.previous_spec {
@@ -160,22 +152,13 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         )
     });
     let warnings = warnings.chain(backup_limit_warning(context.world, &spec));
-    let warnings = warnings.chain(mounts::check_against_volumes(
-        context.world,
-        Some(found),
-        &spec,
-    )?);
-    let warnings = warnings.collect();
+    let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
+    let warnings = warnings.chain(of_volumes).collect();
     let before = spec.schedule.clone();
     set_mode(&mut service.wording, mode);
     service.spec = Some(spec);
     job::handle_update(&mut service, before.as_ref(), context.now);
-    Ok(context.respond(
-        Kind::Service,
-        found.id(),
-        vec![put_change(service)],
-        warnings,
-    ))
+    Ok(context.store(service).with_warnings(warnings))
 }
 
 fn set_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
@@ -232,9 +215,7 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
     // A service that was stopped in between stays stopped.
     previous.stopped = found.spec.as_ref().is_some_and(|s| s.stopped);
     references::check_references_exist(context.world, &previous)?;
-    check_ports_free(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
-    static_addresses::check_available(context.world, found.id(), &previous)
-        .map_err(|e| e.on(&object))?;
+    check_conflicts(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
     if found.spec.as_ref() != Some(&previous) {
         follow_image::record_rollback(&mut service, message, context.now);
         template::set_current_template(context, &mut service, &previous);
@@ -271,7 +252,7 @@ pub(super) fn build_response(
         changes.extend(unused);
         changes
     };
-    context.respond(Kind::Service, found.id(), changes, Vec::new())
+    context.respond(Kind::Service, found.id(), changes)
 }
 
 /// Keeps registry credentials. They are redacted on reading, so a spec that was read and sent

@@ -29,14 +29,7 @@ const MOVE_ID_LEN_MAX: usize = 64;
 const BACKUP_BYTES_MAX: usize = 4_400;
 
 pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
-    let about = |error: Error| {
-        if error.object.is_empty() {
-            error.on(format!("volume {}", verb.name))
-        } else {
-            error
-        }
-    };
-    apply_action(context, verb).map_err(about)
+    apply_action(context, verb).map_err(|error| error.or_on(format!("volume {}", verb.name)))
 }
 
 fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
@@ -67,19 +60,20 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWr
         Some(Action::NoteBackup(backup)) => with_backup_recorded(context, found()?, backup)?,
     };
     let changes = put_if_changed(world.volume(name), volume);
-    let execution = context.respond(Kind::Volume, name, changes, Vec::new());
+    let execution = context.respond(Kind::Volume, name, changes);
     Ok(execution.with_related_objects(related))
 }
 
-/// Returns a task that uses, or is about to use, the volume on a node that is not down.
-fn task_using_volume_on_node<'a>(
+/// Iterates over the tasks that use, or are about to use, the volume on a node, unless it is down.
+fn tasks_using_volume_on_node<'a>(
     world: &'a World,
     name: &str,
-    node_id: &str,
-) -> Option<&'a Arc<Task>> {
-    let node = world.node(node_id)?;
-    let mut tasks = world.tasks_using_volume(name);
-    tasks.find(|task| task.node_id == node_id && node.state() != NodeState::Down)
+    node_id: &'a str,
+) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
+    let node = world.node(node_id);
+    let is_up = node.is_some_and(|node| node.state() != NodeState::Down);
+    let tasks = world.tasks_using_volume(name);
+    tasks.filter(move |task| is_up && task.node_id == node_id)
 }
 
 /// Fails if a task runs with the current copy, or the volume is being copied.
@@ -101,11 +95,7 @@ fn ensure_volume_not_in_use(world: &World, volume: &SwarmVolume) -> Result<()> {
     let Some(copy) = volume.current_copy() else {
         return Ok(());
     };
-    let is_up = world
-        .node(&copy.node_id)
-        .is_some_and(|n| n.state() != NodeState::Down);
-    let mut tasks = world.tasks_using_volume(name);
-    match tasks.find(|task| is_up && task.node_id == copy.node_id && has_task_started(task)) {
+    match tasks_using_volume_on_node(world, name, &copy.node_id).find(|t| has_task_started(t)) {
         Some(task) => Err(Error::precondition(format!(
             "task {} is running on {}, the node that holds volume {name}",
             task.short_name(),
@@ -316,7 +306,8 @@ fn discard_copies(
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    let using = task_using_volume_on_node(world, name, node_id).filter(|task| task.is_live());
+    let using = tasks_using_volume_on_node(world, name, node_id).next();
+    let using = using.filter(|task| task.is_live());
     if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }
@@ -377,7 +368,7 @@ fn start_move(
     }
     let mut volume = existing_or_new_volume(context.world, name)?;
     if volume.r#move.as_ref().is_some_and(|m| m.id == asked.id) {
-        return Ok(context.respond(Kind::Volume, name, Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Volume, name, Vec::new()));
     }
     let from = resolve::node(context.world, &asked.from)?;
     let to = resolve::node(context.world, &asked.to)?;
@@ -387,11 +378,8 @@ fn start_move(
         return Err(Error::precondition(message));
     }
     if !is_single_copy(&volume) {
-        if let Some(task) = context
-            .world
-            .tasks_mounting_volume(name)
-            .find(|t| t.is_live())
-        {
+        let mut tasks = context.world.tasks_mounting_volume(name);
+        if let Some(task) = tasks.find(|t| t.is_live()) {
             return Err(Error::precondition(format!(
                 "volume {name} is not a single-copy volume, and task {} mounts it",
                 task.short_name()
@@ -447,5 +435,5 @@ fn start_move(
     }
     let state = group.start_move(asked.id.clone(), from.id(), to.id(), context.now);
     let changes = ActiveMove::load(&world, state).into_changes(&world);
-    Ok(context.respond(Kind::Volume, name, changes, Vec::new()))
+    Ok(context.respond(Kind::Volume, name, changes))
 }

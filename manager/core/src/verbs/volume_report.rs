@@ -20,7 +20,7 @@ pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Resul
         Event::Deleted => record_deletion(context, verb),
         _ => record_move_step(context, verb)?,
     };
-    Ok(context.acknowledge(&verb.name, changes, Vec::new()))
+    Ok(context.acknowledge(&verb.name, changes))
 }
 
 /// Forgets a node's copy, also in the node's last report, which would bring it back.
