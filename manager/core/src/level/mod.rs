@@ -11,7 +11,7 @@ mod scan;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
@@ -187,11 +187,8 @@ fn remove_newer_fields(
 /// member of the Raft group knows, by its Raft id; 0: it has not been reached.
 pub fn outdated_managers(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String> {
     let name = |raft_id: u64| {
-        let is_it = |node: &&Arc<Node>| {
-            let manager = node.manager.as_ref();
-            manager.is_some_and(|manager| manager.raft_id == raft_id)
-        };
-        let node = world.managers().find(is_it)?;
+        let has_id = |node: &Node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id);
+        let node = world.managers().find(|node| has_id(node))?;
         let version = node.description.as_ref().map(|d| d.skep_version.as_str());
         Some((node_name(node), version.unwrap_or_default()))
     };

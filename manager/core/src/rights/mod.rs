@@ -40,6 +40,7 @@ pub use write_action::{WriteAction, describe_container_access};
 
 pub use crate::compat::rights::*;
 use crate::state::World;
+use crate::state::cluster::is_node_removed;
 
 /// Refuses the changes of a write if the context that asked for it may not make them. The leader calls
 /// it on the very state that the changes apply to.
@@ -105,7 +106,7 @@ impl Rights {
                 prefixes: grant.prefixes.clone(),
             });
         }
-        if recorded.is_some() || cluster.removed_nodes.iter().any(|r| r.node_id == name) {
+        if recorded.is_some() || is_node_removed(cluster, name) {
             return Err(Error::permission(format!("the context {name} was revoked"))
                 .on(format!("context {name}"))
                 .hint("an administrator of the swarm can create a new one"));
@@ -166,15 +167,15 @@ impl Rights {
 
     /// Refuses a write that the role does not allow, and names the least role that would.
     pub fn check_role(&self, world: &World, verb: &Verb) -> Result<()> {
-        let deed = WriteAction::from_verb(world, verb);
-        if deed.least == ContextRole::Unspecified && !self.is_unrestricted() {
+        let write = WriteAction::from_verb(world, verb);
+        if write.least == ContextRole::Unspecified && !self.is_unrestricted() {
             return Err(Error::permission("only managers may send this request"));
         }
-        let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
+        let is_short = self.role < write.least && write.least == ContextRole::Deployer;
         if is_short && outcome::requires_operator_role(world, verb) {
-            return self.require_role(ContextRole::Operator, deed.action);
+            return self.require_role(ContextRole::Operator, write.action);
         }
-        self.require_role(deed.least, deed.action)
+        self.require_role(write.least, write.action)
     }
 
     /// Whether the command lines of a task's processes may be shown. They may contain its secrets.

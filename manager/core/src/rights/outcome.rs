@@ -84,12 +84,8 @@ impl WriteAuthorizer<'_> {
                 old.iter()
                     .try_for_each(|old| rights.check_service_scope(old))?;
                 let Some(new) = new else { return Ok(()) };
-                self.check_service(old.as_deref(), new).map_err(|error| {
-                    if error.object.is_empty() {
-                        return error.on(format!("service {}", new.name()));
-                    }
-                    error
-                })
+                self.check_service(old.as_deref(), new)
+                    .map_err(|error| error.or_on(format!("service {}", new.name())))
             }
             ObjectChange::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
                 let service = world.service(&task.service_id);
@@ -193,11 +189,8 @@ impl WriteAuthorizer<'_> {
         new: Option<&T>,
     ) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
-        if old
-            .into_iter()
-            .chain(new)
-            .any(|file| is_resource_quota(file.file()))
-        {
+        let mut both = old.into_iter().chain(new);
+        if both.any(|file| is_resource_quota(file.file())) {
             let message = "a deployer cannot change a ResourceQuota";
             return Err(Error::permission(message).hint("this needs the role administrator"));
         }

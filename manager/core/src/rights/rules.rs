@@ -61,17 +61,12 @@ pub(super) struct ProposedSpec<'a> {
     pub spec: &'a ServiceSpec,
 }
 
-fn published_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
-    spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)
-}
-
 fn network_attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
     spec.task.iter().flat_map(|task| &task.networks)
 }
 
 fn placement_priority(spec: &ServiceSpec) -> i32 {
-    let placement = spec.task.as_ref().and_then(|task| task.placement.as_ref());
-    placement.map_or(0, |placement| placement.priority)
+    spec.placement().map_or(0, |placement| placement.priority)
 }
 
 fn log_driver(spec: &ServiceSpec) -> Option<&LogDriver> {
@@ -155,12 +150,11 @@ impl ProposedSpec<'_> {
         // Whoever writes one of these Secrets passes its content on to the service.
         let space = self.spec.labels.get(STACK_LABEL).map_or("", String::as_str);
         for name in variables::referenced_secrets(self.spec) {
-            match space {
-                "" | "default" => self.rights.check_scope("Secret", &name, "")?,
-                space => self
-                    .rights
-                    .check_scope("Secret", &format!("{space}_{name}"), space)?,
-            }
+            let (name, owner) = match space {
+                "" | "default" => (name, ""),
+                space => (format!("{space}_{name}"), space),
+            };
+            self.rights.check_scope("Secret", &name, owner)?;
         }
         Ok(())
     }
@@ -255,12 +249,11 @@ impl ProposedSpec<'_> {
 
     fn check_ports(&self) -> Result<()> {
         let key = |p: &PortConfig| (p.protocol, p.published_port, p.mode, p.bind.clone());
-        let old = self.old.into_iter().flat_map(published_ports);
+        let old = self.old.into_iter().flat_map(ServiceSpec::ports);
         let old: BTreeSet<_> = old.map(key).collect();
         // A number that is chosen automatically takes nothing from anybody.
-        let new =
-            published_ports(self.spec).filter(|p| p.published_port != 0 && !old.contains(&key(p)));
-        for port in new {
+        let is_new = |p: &&PortConfig| p.published_port != 0 && !old.contains(&key(p));
+        for port in self.spec.ports().iter().filter(is_new) {
             let (number, protocol) = (port.published_port, port.protocol());
             if let Some(user) = host_port_conflict(self.world, protocol, number) {
                 let name = protocol.word();
@@ -371,10 +364,8 @@ pub(super) fn apply_network_rule(rule: &str, world: &World, spec: &NetworkSpec) 
         return Err(unknown_rule_error(rule));
     }
     let parse = |text: &str| text.parse::<IpNet>().ok();
-    let pools = world.cluster().into_iter().flat_map(|c| &c.spec);
-    let pools = pools
-        .flat_map(|settings| &settings.address_pools)
-        .map(String::as_str);
+    let settings = world.cluster_spec().into_iter();
+    let pools = settings.flat_map(|s| &s.address_pools).map(String::as_str);
     let private: Vec<IpNet> = pools.chain(PRIVATE).filter_map(parse).collect();
     for net in spec.subnets.iter().filter_map(|s| parse(&s.subnet)) {
         let refused = |why: String| {

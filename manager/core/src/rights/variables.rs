@@ -69,33 +69,27 @@ pub(super) fn env_secret_names(spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns the names of all Secrets that the kept workload of a service refers to, in any way.
 pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
-    fn collect_secret_names(value: &Value, names: &mut BTreeSet<String>) {
+    const PLACES: [&str; 4] = [
+        "/secretRef/name",
+        "/secretKeyRef/name",
+        "/secret/name",
+        "/secret/secretName",
+    ];
+    let kept: Option<Value> =
+        label_form::workload(spec).and_then(|kept| serde_json::from_str(kept).ok());
+    let mut pending: Vec<&Value> = kept.iter().collect();
+    let mut names = BTreeSet::new();
+    while let Some(value) = pending.pop() {
         match value {
-            Value::Array(items) => items
-                .iter()
-                .for_each(|item| collect_secret_names(item, names)),
+            Value::Array(items) => pending.extend(items),
             Value::Object(fields) => {
-                let places = [
-                    "/secretRef/name",
-                    "/secretKeyRef/name",
-                    "/secret/name",
-                    "/secret/secretName",
-                ];
-                let found = places
-                    .into_iter()
-                    .map(|place| string_at_pointer(value, place));
-                names.extend(found.filter(|name| !name.is_empty()).map(str::to_owned));
-                fields
-                    .values()
-                    .for_each(|field| collect_secret_names(field, names));
+                names.extend(PLACES.map(|place| string_at_pointer(value, place).to_owned()));
+                pending.extend(fields.values());
             }
             _ => {}
         }
     }
-    let mut names = BTreeSet::new();
-    if let Some(kept) = label_form::workload(spec) {
-        collect_secret_names(&serde_json::from_str(kept).unwrap_or_default(), &mut names);
-    }
+    names.remove("");
     names
 }
 

@@ -51,6 +51,10 @@ impl WriteAction {
             let found = resolve::network(world, reference);
             found.map_or_else(|_| reference.clone(), |network| network.name().to_owned())
         };
+        let by_kind = |kind: Kind, secret: &'static str, config: &'static str| match kind {
+            Kind::Secret => secret,
+            _ => config,
+        };
         let named = |name: Option<&String>| name.cloned().unwrap_or_default();
         let (least, action, object) = match verb {
             Verb::CreateService(verb) => {
@@ -102,25 +106,22 @@ impl WriteAction {
                 if spec.is_some_and(is_resource_quota) {
                     (Administrator, "stack grant", name)
                 } else {
-                    let action = file_action_name(verb.kind(), ["secret create", "config create"]);
+                    let action = by_kind(verb.kind(), "secret create", "config create");
                     (Deployer, action, name)
                 }
             }
-            Verb::UpdateFile(verb) => (
-                Deployer,
-                file_action_name(verb.kind(), ["secret update", "config update"]),
-                file(verb.kind(), &verb.reference),
-            ),
-            Verb::RemoveFile(verb) => (
-                Deployer,
-                file_action_name(verb.kind(), ["secret rm", "config rm"]),
-                file(verb.kind(), &verb.reference),
-            ),
-            Verb::PruneFiles(verb) => (
-                Operator,
-                file_action_name(verb.kind(), ["secret prune", "config prune"]),
-                String::new(),
-            ),
+            Verb::UpdateFile(verb) => {
+                let action = by_kind(verb.kind(), "secret update", "config update");
+                (Deployer, action, file(verb.kind(), &verb.reference))
+            }
+            Verb::RemoveFile(verb) => {
+                let action = by_kind(verb.kind(), "secret rm", "config rm");
+                (Deployer, action, file(verb.kind(), &verb.reference))
+            }
+            Verb::PruneFiles(verb) => {
+                let action = by_kind(verb.kind(), "secret prune", "config prune");
+                (Operator, action, String::new())
+            }
             Verb::CreateNetwork(verb) => {
                 let name = verb.spec.as_ref().map(|spec| &spec.name);
                 (Deployer, "network create", named(name))
@@ -191,13 +192,6 @@ fn describe_volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'stat
         Some(VolumeAction::Adopt(_)) => (Operator, "volume adopt"),
         Some(VolumeAction::NoteBackup(_)) => (Operator, "volume backup"),
         None => (Administrator, "this"),
-    }
-}
-
-fn file_action_name(kind: Kind, [secret, config]: [&'static str; 2]) -> &'static str {
-    match kind {
-        Kind::Secret => secret,
-        _ => config,
     }
 }
 
