@@ -306,8 +306,7 @@ fn discard_copies(
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    let using = tasks_using_volume_on_node(world, name, node_id).next();
-    let using = using.filter(|task| task.is_live());
+    let using = tasks_using_volume_on_node(world, name, node_id).find(|task| task.is_live());
     if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }

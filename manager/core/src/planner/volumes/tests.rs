@@ -1,5 +1,7 @@
 //! Volumes through verbs and decisions, on three nodes that carry out their assignments at once.
 
+mod removal;
+
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::report_volume::Event;
@@ -440,36 +442,6 @@ fn lost_volume_is_not_silently_recreated() {
         None,
         "nobody waits for it any more"
     );
-}
-
-#[test]
-fn a_removed_volume_is_deleted_before_its_next_task_starts() {
-    let mut lab = with_db();
-    let discard = |when_unused| {
-        Action::Discard(DiscardVolume {
-            when_unused,
-            node: String::new(),
-        })
-    };
-    assert!(lab.ask(discard(false)).is_err());
-    lab.ask(discard(true)).unwrap();
-    lab.run_workers();
-    assert_eq!(lab.copies(), [("n1", State::Current)]);
-    lab.update_spec("db", true, on("n1"));
-    lab.run_workers();
-    assert_eq!(
-        (lab.copies(), lab.runs_on("db").len()),
-        (vec![("n1", State::Discarded)], 0)
-    );
-    let deleted = ReportVolume {
-        name: "data".into(),
-        node_id: "n1".into(),
-        event: Event::Deleted.into(),
-        ..ReportVolume::default()
-    };
-    lab.ok(Verb::ReportVolume(deleted));
-    lab.run_workers();
-    assert_eq!(lab.runs_on("db"), ["n1"]);
 }
 
 #[test]
