@@ -17,8 +17,6 @@ use crate::runtime::{Result, RuntimeError};
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for removing a volume, whose files the engine deletes.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Engine's error text for a volume that does not exist.
-const MISSING: &str = "no such volume";
 
 /// Returns the engine's list of all volumes.
 pub async fn list_all(client: &Client) -> Result<bollard::models::VolumeListResponse> {
@@ -56,7 +54,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
 pub async fn inspect(client: &Client, name: &str) -> Result<Option<bollard::models::Volume>> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
     match client.call_with_timeout(ASK_TIMEOUT, ask).await {
-        Err(error) if is_no_such_volume(&error) => Ok(None),
+        Err(error) if is_no_such_volume(&error, name) => Ok(None),
         found => found.map(Some),
     }
 }
@@ -130,15 +128,34 @@ pub async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let options = Some(RemoveVolumeOptionsBuilder::default().build());
     let ask = |docker: bollard::Docker| async move { docker.remove_volume(name, options).await };
     match client.call_with_timeout(REMOVE_TIMEOUT, ask).await {
-        Err(error) if force && is_no_such_volume(&error) => Ok(()),
-        Err(error) if is_no_such_volume(&error) => {
+        Err(error) if force && is_no_such_volume(&error, name) => Ok(()),
+        Err(error) if is_no_such_volume(&error, name) => {
             Err(RuntimeError::NotFound(format!("no such volume: {name}")))
         }
         removed => removed,
     }
 }
 
-fn is_no_such_volume(error: &RuntimeError) -> bool {
-    matches!(error, RuntimeError::Refused(message) | RuntimeError::NotFound(message)
-        if message.to_ascii_lowercase().contains(MISSING))
+/// From version 23, an engine that manages a Docker Swarm also looks among that swarm's cluster
+/// volumes, and returns the error of that lookup, which has other words.
+fn is_no_such_volume(error: &RuntimeError, name: &str) -> bool {
+    let (RuntimeError::Refused(message) | RuntimeError::NotFound(message)) = error else {
+        return false;
+    };
+    message.to_ascii_lowercase().contains("no such volume")
+        || *message == format!("volume {name} not found")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_volume_differs_from_a_missing_driver() {
+        let is_missing =
+            |text: &str| is_no_such_volume(&RuntimeError::Refused(text.into()), "rows");
+        assert!(is_missing("get rows: no such volume"));
+        assert!(is_missing("volume rows not found"));
+        assert!(!is_missing(r#"get rows: plugin "ceph" not found"#));
+    }
 }
