@@ -1,12 +1,11 @@
 //! `skep drill failover`
 
-use std::pin::pin;
 use std::time::Duration;
 
 use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
-use super::{COLUMNS, connect_to_managers, run_round};
+use super::{COLUMNS, catch_interrupts, connect_to_managers, run_round};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, LeaderFailureMode, Options, Report};
 use crate::ui::Ui;
@@ -50,14 +49,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let managers = connect_to_managers(&client).await?;
     let mut reports: Vec<Report> = Vec::new();
     // One listener for all rounds, so that a Ctrl-C between two of them is not lost.
-    let mut ctrl_c = pin!(tokio::signal::ctrl_c());
+    let mut interrupts = catch_interrupts()?;
     for round in 1..=args.rounds {
         ui.status(&format!(
             "round {round} of {}: generating load on every manager; the leader will then be {}",
             args.rounds,
             options.mode.past_participle()
         ));
-        let report = run_round(ui, &managers, &options, round, None, &mut ctrl_c).await?;
+        let report = run_round(ui, &managers, &options, round, None, &mut interrupts).await?;
         if args.format == "text" {
             ui.write_text(&drill::format_round(
                 &report,

@@ -4,21 +4,21 @@ mod failover;
 mod host;
 mod partition;
 
-use std::io;
 use std::time::Duration;
 
 use skep_client::Client;
-use skep_proto::Result;
+use skep_proto::{Error, Result};
 
 use super::{CommandError, CommandResult, Exit, Session};
 use crate::drill::{IsolatedLeaderReport, Manager, Options, Progress, Report, Round};
 use crate::ui::Ui;
+use crate::ui::signals::Interrupts;
 
 /// Validity period of the drill's certificate.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// Width of the chart without a terminal, columns.
 const COLUMNS: usize = 100;
-/// Exit status after Ctrl-C: the one that shells report for a process that SIGINT ended.
+/// Exit status after an interrupt: the one that shells report for a process that SIGINT ended.
 const INTERRUPTED: Exit = Exit::As(130);
 
 /// A drill.
@@ -46,25 +46,29 @@ async fn connect_to_managers(client: &Client) -> Result<Vec<Manager>> {
     Ok(Manager::connect_all(&nodes, credentials))
 }
 
-/// Runs one round against the leader. If `ctrl_c` completes first, removes the round's services and
-/// fails; a second Ctrl-C skips that.
+fn catch_interrupts() -> Result<Interrupts> {
+    Interrupts::install().map_err(|error| Error::internal(format!("cannot catch signals: {error}")))
+}
+
+/// Runs one round against the leader. If it is interrupted, removes the round's services and fails; a
+/// second interrupt skips that.
 async fn run_round(
     ui: &mut Ui,
     managers: &[Manager],
     options: &Options,
     number: u32,
     minority: Option<&mut IsolatedLeaderReport>,
-    mut ctrl_c: impl Future<Output = io::Result<()>> + Unpin,
+    interrupts: &mut Interrupts,
 ) -> Result<Report, CommandError> {
     let round = tokio::select! {
         biased;
-        _ = &mut ctrl_c => return Err(CommandError::already_reported(INTERRUPTED)),
+        () = interrupts.recv() => return Err(CommandError::already_reported(INTERRUPTED)),
         round = Round::start(managers, options, number) => round?,
     };
     let progress = Progress::default();
     tokio::select! {
         biased;
-        _ = &mut ctrl_c => {}
+        () = interrupts.recv() => {}
         report = round.run(&progress, minority) => return Ok(report?),
     }
     let clean_up = async {
@@ -72,9 +76,7 @@ async fn run_round(
         round.clean_up().await
     };
     let error = tokio::select! {
-        // Listens for the second Ctrl-C before the message offers it.
-        biased;
-        _ = tokio::signal::ctrl_c() => Some(round.cleanup_error("interrupted again")),
+        () = interrupts.recv() => Some(round.cleanup_error("interrupted again")),
         removed = clean_up => removed.err(),
     };
     Err(CommandError {

@@ -1,6 +1,5 @@
 //! `skep drill partition`
 
-use std::pin::pin;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -8,7 +7,7 @@ use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
 use super::failover::ensure_drill_passed;
-use super::{COLUMNS, connect_to_managers, run_round};
+use super::{COLUMNS, catch_interrupts, connect_to_managers, run_round};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, CallOutcome, IsolatedLeaderReport, LeaderFailureMode, Options};
 use crate::ui::Ui;
@@ -37,8 +36,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let managers = connect_to_managers(&session.client().await?).await?;
     ui.status("generating load on the followers, then partitioning the leader from them");
     let mut minority = IsolatedLeaderReport::default();
-    let ctrl_c = pin!(tokio::signal::ctrl_c());
-    let report = run_round(ui, &managers, &options, 1, Some(&mut minority), ctrl_c).await?;
+    let interrupts = &mut catch_interrupts()?;
+    let report = run_round(ui, &managers, &options, 1, Some(&mut minority), interrupts).await?;
     let IsolatedLeaderReport {
         reactions,
         caught_up,
