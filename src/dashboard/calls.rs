@@ -1,6 +1,6 @@
 //! Handles the page's reads and writes, with the same control calls as the command line.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_client::{Client, group_unplaced_tasks};
 use skep_proto::names::NamedEnum;
@@ -171,48 +171,29 @@ pub(super) struct ObjectRef {
     pub of: String,
 }
 
-/// Explanation of why a service's tasks are, or are not, where they should be.
-#[derive(Debug, Serialize)]
-struct ExplanationView<'a> {
-    headline: &'a str,
-    notes: &'a [String],
-    verdicts: Vec<PendingTasks<'a>>,
-}
-
-/// Tasks that wait for a node for the same reasons.
-#[derive(Debug, Serialize)]
-struct PendingTasks<'a> {
-    tasks: Vec<String>,
-    summary: &'a str,
-    refusals: Vec<Value>,
-}
-
 /// Explains why a service's tasks are, or are not, where they should be.
 pub(super) async fn explain_service(client: &Client, of: &ObjectRef) -> Result<Value> {
     if of.of.is_empty() {
         return Err(Error::invalid("of", "must not be empty"));
     }
     let explanation = client.explain(&of.of).await?;
-    Ok(json!(explanation_view(&explanation)))
+    Ok(explanation_json(&explanation))
 }
 
-fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
+fn explanation_json(explanation: &Explanation) -> Value {
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
     tasks.sort_by(|a, b| natural_cmp(&a.short_name(), &b.short_name()));
     let groups = group_unplaced_tasks(&tasks).into_iter();
-    let verdicts = groups.map(|(verdict, tasks)| PendingTasks {
-        tasks,
-        summary: &verdict.summary,
-        refusals: node_rejections_json(verdict),
-    });
-    ExplanationView {
-        headline: &explanation.headline,
-        notes: &explanation.notes,
-        verdicts: verdicts.collect(),
-    }
+    let verdicts = groups.map(|(verdict, tasks)| verdict_json(verdict, &tasks));
+    json!({
+        "headline": explanation.headline,
+        "notes": explanation.notes,
+        "verdicts": verdicts.collect::<Vec<_>>(),
+    })
 }
 
-fn node_rejections_json(verdict: &Verdict) -> Vec<Value> {
+/// Describes tasks that wait for a node for the same reasons.
+fn verdict_json(verdict: &Verdict, tasks: &[String]) -> Value {
     let refusals = verdict.refusals.iter().map(|refusal| {
         json!({
             "nodes": refusal.nodes,
@@ -222,7 +203,7 @@ fn node_rejections_json(verdict: &Verdict) -> Vec<Value> {
             "remedy": refusal.remedy,
         })
     });
-    refusals.collect()
+    json!({ "tasks": tasks, "summary": verdict.summary, "refusals": refusals.collect::<Vec<_>>() })
 }
 
 /// Returns the hosts' reports on the state of their networks.
@@ -292,8 +273,9 @@ mod tests {
             ],
             ..Explanation::default()
         };
-        let why = explanation_view(&explanation);
-        let names: Vec<&[String]> = why.verdicts.iter().map(|v| &*v.tasks).collect();
-        assert_eq!(names, [&["web.2", "web.10"][..], &["web.3"]]);
+        let why = explanation_json(&explanation);
+        let verdicts = why["verdicts"].as_array().unwrap();
+        let names: Value = verdicts.iter().map(|v| v["tasks"].clone()).collect();
+        assert_eq!(names, json!([["web.2", "web.10"], ["web.3"]]));
     }
 }

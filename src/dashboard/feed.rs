@@ -74,24 +74,24 @@ async fn watch_swarm(client: &Client, hub: &ViewerHub, seen_ns: &mut i64) -> Res
 fn publish_changes(hub: &ViewerHub, changes: &ChangedObjects) {
     hub.update(|snapshot, delta| {
         if let Some(nodes) = &changes.nodes {
-            let each = nodes.found.iter().map(|n| (n.id(), view::Node::from(n)));
+            let each = nodes.found.iter().map(|n| (n.id(), view::node_json(n)));
             snapshot.update_objects(delta, snapshot::Kind::Node, &nodes.scope, each);
         }
         if let Some(services) = &changes.services {
             let each = services.found.iter();
-            let each = each.map(|s| (s.id(), view::Service::from(s)));
+            let each = each.map(|s| (s.id(), view::service_json(s)));
             snapshot.update_objects(delta, snapshot::Kind::Service, &services.scope, each);
         }
         if let Some(networks) = &changes.networks {
             let each = networks.found.iter();
-            let each = each.map(|n| (n.id(), view::Network::from(n)));
+            let each = each.map(|n| (n.id(), view::network_json(n)));
             snapshot.update_objects(delta, snapshot::Kind::Network, &networks.scope, each);
         }
         if let Some(tasks) = &changes.tasks {
             update_snapshot_tasks(snapshot, delta, tasks);
         }
         for event in &changes.events {
-            snapshot.add_event(delta, &view::Event::from(event), event.kind() == Kind::Task);
+            snapshot.add_event(delta, &view::event_json(event), event.kind() == Kind::Task);
         }
     });
 }
@@ -105,14 +105,14 @@ fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Fet
     }
     for (service, tasks) in &tasks.by_service {
         let shown = view::current_tasks(tasks);
-        snapshot.update_tasks(delta, service, shown.iter().map(|t| (t.id(), t)));
+        snapshot.update_tasks(delta, service, shown.iter().map(|t| (t.id, t)));
     }
 }
 
 /// Reads the swarm's problems, and sends them to the viewers if they have changed.
 async fn publish_problems(client: &Client, hub: &ViewerHub) -> Result<()> {
     let problems = client.explain("").await?.problems;
-    let problems: Vec<view::Problem<'_>> = problems.iter().map(Into::into).collect();
+    let problems: Vec<_> = problems.iter().map(view::problem_json).collect();
     hub.update(|snapshot, delta| snapshot.update_problems(delta, &problems));
     Ok(())
 }

@@ -8,54 +8,27 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
+/// Embeds `index.html` at `/`, and the named files, grouped by media type, under their names.
 macro_rules! files {
-    ($($path:literal $kind:ident $name:literal),+ $(,)?) => {
-        &[$(($path, $kind, include_bytes!(concat!("page/", $name)))),+]
+    ($($kind:ident: $($name:literal)+;)+) => {
+        &[
+            ("/", HTML, include_bytes!("page/index.html")),
+            $($((concat!("/", $name), $kind, include_bytes!(concat!("page/", $name))),)+)+
+        ]
     };
 }
 
 /// Paths of the page's files, with their media types and contents.
-const FILES: &[(&str, &str, &[u8])] = files![
-    "/" HTML "index.html",
-    "/icon.svg" SVG "icon.svg",
-    "/style.css" CSS "style.css",
-    "/views.css" CSS "views.css",
-    "/audit.js" SCRIPT "audit.js",
-    "/chart.js" SCRIPT "chart.js",
-    "/dialog.js" SCRIPT "dialog.js",
-    "/dom.js" SCRIPT "dom.js",
-    "/drill.js" SCRIPT "drill.js",
-    "/events.js" SCRIPT "events.js",
-    "/files.js" SCRIPT "files.js",
-    "/format.js" SCRIPT "format.js",
-    "/history.js" SCRIPT "history.js",
-    "/hosts.js" SCRIPT "hosts.js",
-    "/link.js" SCRIPT "link.js",
-    "/logs.js" SCRIPT "logs.js",
-    "/main.js" SCRIPT "main.js",
-    "/map.js" SCRIPT "map.js",
-    "/networks.js" SCRIPT "networks.js",
-    "/offers.js" SCRIPT "offers.js",
-    "/outage.js" SCRIPT "outage.js",
-    "/overview.js" SCRIPT "overview.js",
-    "/plot.js" SCRIPT "plot.js",
-    "/query.js" SCRIPT "query.js",
-    "/rows.js" SCRIPT "rows.js",
-    "/search.js" SCRIPT "search.js",
-    "/service.js" SCRIPT "service.js",
-    "/services.js" SCRIPT "services.js",
-    "/settings.js" SCRIPT "settings.js",
-    "/shell.js" SCRIPT "shell.js",
-    "/stacks.js" SCRIPT "stacks.js",
-    "/start.js" SCRIPT "start.js",
-    "/store.js" SCRIPT "store.js",
-    "/terminal.js" SCRIPT "terminal.js",
-    "/volumes.js" SCRIPT "volumes.js",
-    "/widgets.js" SCRIPT "widgets.js",
-    "/vendor/uPlot.iife.min.js" SCRIPT "vendor/uPlot.iife.min.js",
-    "/vendor/uPlot.min.css" CSS "vendor/uPlot.min.css",
-    "/vendor/uPlot.LICENSE" TEXT "vendor/uPlot.LICENSE",
-];
+const FILES: &[(&str, &str, &[u8])] = files! {
+    SVG: "icon.svg";
+    CSS: "style.css" "views.css" "vendor/uPlot.min.css";
+    TEXT: "vendor/uPlot.LICENSE";
+    SCRIPT: "audit.js" "chart.js" "dialog.js" "dom.js" "drill.js" "events.js" "files.js"
+        "format.js" "history.js" "hosts.js" "link.js" "logs.js" "main.js" "map.js" "networks.js"
+        "offers.js" "outage.js" "overview.js" "plot.js" "query.js" "rows.js" "search.js"
+        "service.js" "services.js" "settings.js" "shell.js" "stacks.js" "start.js" "store.js"
+        "terminal.js" "volumes.js" "widgets.js" "vendor/uPlot.iife.min.js";
+};
 
 /// Returns the page's file at a path.
 pub(super) fn static_file_response(path: &str) -> Option<HttpResponse> {

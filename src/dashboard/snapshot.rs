@@ -183,18 +183,14 @@ impl Snapshot {
     pub fn to_full_delta(&self) -> Delta {
         let all =
             |(kind, table): (&Kind, &JsonObjectsById)| (*kind, table.values().cloned().collect());
+        let events = self.events.iter().chain(&self.task_events);
         Delta {
             changed: self.tables.iter().map(all).collect(),
             problems: Some(match self.problems.as_str() {
                 "" => "[]".to_owned(),
                 problems => problems.to_owned(),
             }),
-            events: self
-                .events
-                .iter()
-                .chain(&self.task_events)
-                .cloned()
-                .collect(),
+            events: events.cloned().collect(),
             ..Delta::default()
         }
     }

@@ -100,9 +100,8 @@ impl ViewerHub {
         state.cached_snapshot = None;
         // Before the first snapshot, a viewer has no state that a delta could change.
         if state.name.is_some() {
-            let _ = self
-                .messages
-                .send(format_event("delta", &delta.to_json(&[])));
+            let message = format_event("delta", &delta.to_json(&[]));
+            let _ = self.messages.send(message);
         }
     }
 
@@ -185,14 +184,8 @@ impl ViewerHub {
         let outage = state.current_outage().map(|_| state.status_message());
         drop(state);
         self.joined.notify_waiters();
-        (
-            load_history
-                .into_iter()
-                .chain(snapshot)
-                .chain(outage)
-                .collect(),
-            messages,
-        )
+        let ready = [load_history, snapshot, outage].into_iter().flatten();
+        (ready.collect(), messages)
     }
 
     /// Returns the message stream of a new viewer. It ends only when the viewer disconnects.
