@@ -327,20 +327,20 @@ impl ActiveNode {
             ));
         }
         self.token.cancel();
-        // Ends the tasks first, because the session that reports their end needs a manager.
-        self.remove_all_tasks().await;
-        if let Some(manager) = self.take_manager_for_shutdown().await {
-            manager.stop().await;
-        }
+        self.remove_tasks_and_stop().await;
         Ok(())
     }
 
-    /// Stops and removes every container of this node.
-    async fn remove_all_tasks(&self) {
+    /// Removes every container of this node, then stops its manager. In this order, because the
+    /// session that reports the end of the tasks needs a manager.
+    async fn remove_tasks_and_stop(&self) {
         if let Some(worker) = self.take_worker()
             && let Err(error) = worker.leave(LEAVE_TIMEOUT).await
         {
             tracing::warn!(%error, "cannot remove some of this node's containers");
+        }
+        if let Some(manager) = self.take_manager_for_shutdown().await {
+            manager.stop().await;
         }
     }
 
@@ -438,34 +438,27 @@ async fn sync_node_key_encryption(
 async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
     let mut renewal_error = active.renewal.watch_error();
     let node_id = active.node_file().node_id;
-    loop {
+    let why = loop {
         let notice = tokio::select! {
             () = active.token.cancelled() => return,
             // Without a valid certificate there is no session that could bring the notice.
-            notice = renewal::wait_for_node_removal(&mut renewal_error, &node_id) => notice,
-            notice = notices.recv() => match notice {
-                Some(notice) => notice,
-                None => return,
-            },
+            why = renewal::wait_for_node_removal(&mut renewal_error, &node_id) => break why,
+            notice = notices.recv() => notice,
         };
+        let Some(notice) = notice else { return };
         match notice.kind() {
             notice::Kind::RenewCertificate => active.renewal.renew_now(Some(notice.role())),
-            notice::Kind::Removed => {
-                let what = match notice.why.as_str() {
-                    "" => "this node was removed from the swarm",
-                    why => why,
-                };
-                tracing::error!("{what}");
-                let why = format!("{what}; run skep swarm leave --force before joining again");
-                active.host.set_state(MembershipState::Error(why));
-                active.remove_all_tasks().await;
-                if let Some(manager) = active.take_manager_for_shutdown().await {
-                    manager.stop().await;
-                }
-                return;
-            }
+            notice::Kind::Removed => break notice.why,
         }
-    }
+    };
+    let what = match why.as_str() {
+        "" => "this node was removed from the swarm",
+        why => why,
+    };
+    tracing::error!("{what}");
+    let why = format!("{what}; run skep swarm leave --force before joining again");
+    active.host.set_state(MembershipState::Error(why));
+    active.remove_tasks_and_stop().await;
 }
 
 /// Returns the path of the registry credentials; root's without `HOME`, as in a systemd service.

@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::{Stream, StreamExt};
 use skep_proto::access::ANSWER_BYTES_MAX;
@@ -18,7 +19,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::node::Host;
+use super::node::{Host, JOIN_TIMEOUT};
 use super::restore::ReceivedBackup;
 
 /// Maximum size of a request on this host's sockets, bytes.
@@ -79,9 +80,9 @@ impl LocalApi for LocalService {
         request: Request<IssueOperatorRequest>,
     ) -> RpcResult<IssueOperatorResponse> {
         let origin = RequestOrigin::from_request(&request);
-        let issued = self
-            .0
-            .issue_operator_certificate(request.get_ref(), &origin);
+        let control = self.0.require_manager()?.control_service();
+        let deadline = Instant::now() + JOIN_TIMEOUT;
+        let issued = control.issue_client_certificate(request.get_ref(), &origin, deadline);
         Ok(Response::new(issued.await?))
     }
 }
@@ -123,7 +124,7 @@ pub(super) fn not_a_manager_error(in_a_swarm: bool) -> Error {
     }
 }
 
-/// Implements a gRPC service for [`ManagerProxy`] by passing each call to `Host::$target()`.
+/// Implements a gRPC service for [`ManagerProxy`] by passing each call to `Manager::$target()`.
 ///
 /// Methods name `BoxStream` and not `Self::…Stream`: for each that does, the compiler proves again that
 /// the whole host is `Send` and `Sync`, which takes about a second.
@@ -138,11 +139,13 @@ macro_rules! forward {
             $(type $stream = BoxStream<$item>;)*
 
             $(async fn $call(&self, request: Request<$request>) -> RpcResult<$response> {
-                self.0.$target()?.$call(request).await
+                let service = self.0.require_manager()?.$target();
+                service.$call(request).await
             })*
 
             $(async fn $open(&self, request: Request<$opening>) -> RpcResult<BoxStream<$item>> {
-                let response = self.0.$target()?.$open(request).await?;
+                let service = self.0.require_manager()?.$target();
+                let response = service.$open(request).await?;
                 Ok(response.map(|stream| stream.boxed() as BoxStream<$item>))
             })*
         }

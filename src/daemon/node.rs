@@ -1,18 +1,13 @@
 //! This host's state: in no swarm, joining one, or a node of it, which it resumes at a start.
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::RwLock;
-use skep_manager::control::ControlService;
-use skep_manager::images::ImagesService;
 use skep_manager::keys::LockedKeys;
 use skep_manager::manager::Manager;
-use skep_proto::transport::RequestOrigin;
 use skep_proto::unlock::UnlockKey;
-use skep_proto::v1::{
-    InfoResponse, IssueOperatorRequest, IssueOperatorResponse, NodeDescription, SwarmState,
-};
+use skep_proto::v1::{InfoResponse, NodeDescription, SwarmState};
 use skep_proto::{Error, Result};
 use skep_worker::identity::{CertificateFiles, CertificateStore};
 use tokio::sync::{Mutex, mpsc};
@@ -202,18 +197,8 @@ impl Host {
         }
     }
 
-    /// Returns the gRPC control service of this host's manager.
-    pub fn control_service(&self) -> Result<ControlService> {
-        Ok(self.require_manager()?.control_service())
-    }
-
-    /// Returns the gRPC images service of this host's manager.
-    pub fn images_service(&self) -> Result<ImagesService> {
-        Ok(self.require_manager()?.images_service())
-    }
-
     /// Returns this host's manager, or an error with the reason why there is none.
-    fn require_manager(&self) -> Result<Arc<Manager>> {
+    pub fn require_manager(&self) -> Result<Arc<Manager>> {
         match self.current_state() {
             MembershipState::Active(active) => active.require_manager(),
             MembershipState::Error(why) => {
@@ -226,19 +211,6 @@ impl Host {
             MembershipState::Locked(keys) => Err(keys::locked_error(&keys)),
             MembershipState::Inactive => Err(not_a_manager_error(false)),
         }
-    }
-
-    /// Issues a client certificate for a context, on behalf of `origin`.
-    pub async fn issue_operator_certificate(
-        &self,
-        request: &IssueOperatorRequest,
-        origin: &RequestOrigin,
-    ) -> Result<IssueOperatorResponse> {
-        let control = self.control_service()?;
-        let deadline = Instant::now() + JOIN_TIMEOUT;
-        control
-            .issue_client_certificate(request, origin, deadline)
-            .await
     }
 
     /// Returns the root certificates of this host's swarm, PEM; `None` while it is in none.

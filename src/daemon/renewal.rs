@@ -8,7 +8,6 @@ use skep_manager::identity::is_node_removed_error;
 use skep_manager::manager::Manager;
 use skep_proto::Error;
 use skep_proto::transport::Credentials;
-use skep_proto::v1::{Notice, notice};
 use skep_worker::identity::{LocalIssuer, Renewer};
 use tokio::sync::watch;
 
@@ -27,11 +26,11 @@ pub(super) fn certificate_expiry_warning(
     })
 }
 
-/// Waits until a renewal is refused because this node was removed.
+/// Waits until a renewal is refused because this node was removed. Returns the refusal's message.
 pub(super) async fn wait_for_node_removal(
     last_error: &mut watch::Receiver<Option<Error>>,
     node_id: &str,
-) -> Notice {
+) -> String {
     let refused = last_error.wait_for(|error| {
         error
             .as_ref()
@@ -40,13 +39,9 @@ pub(super) async fn wait_for_node_removal(
     let why = refused
         .await
         .map(|error| error.as_ref().map(|e| e.message.clone()));
-    let Ok(why) = why else {
-        return std::future::pending().await;
-    };
-    Notice {
-        kind: notice::Kind::Removed.into(),
-        why: why.unwrap_or_default(),
-        ..Notice::default()
+    match why {
+        Ok(why) => why.unwrap_or_default(),
+        Err(_) => std::future::pending().await,
     }
 }
 

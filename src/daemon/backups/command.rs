@@ -1,6 +1,5 @@
 //! Backups for a command, which reads them from its standard input.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, Write};
 use std::process::{ExitStatus, Stdio};
@@ -14,7 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::BackupContent;
+use super::{BackupContent, OutputTail};
 
 /// Environment variable with the name of the backup.
 const NAME: &str = "SKEP_BACKUP_NAME";
@@ -39,15 +38,15 @@ impl Drop for ProcessGroup {
 }
 
 /// The command's input. Notes when the command does not read it.
-struct CommandStdin<'a> {
+struct CommandStdin {
     pipe: File,
-    is_unread: &'a Cell<bool>,
+    is_unread: bool,
 }
 
-impl Write for CommandStdin<'_> {
+impl Write for CommandStdin {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.pipe.write(bytes);
-        self.is_unread.set(written.is_err());
+        self.is_unread = written.is_err();
         written
     }
 
@@ -91,15 +90,14 @@ pub(super) async fn pipe_backup_to_command(
 
     let written = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        let is_unread = Cell::new(false);
-        let input = CommandStdin {
+        let mut input = CommandStdin {
             pipe: input,
-            is_unread: &is_unread,
+            is_unread: false,
         };
-        let written = content.write_encrypted(input, |error| {
+        let written = content.write_encrypted(&mut input, |error| {
             Error::precondition(format!("cannot write the backup to the command: {error}"))
         });
-        (written.map(|(_, bytes)| bytes), is_unread.get())
+        (written, input.is_unread)
     });
     let (written, is_unread) = written
         .await
@@ -117,28 +115,22 @@ pub(super) async fn pipe_backup_to_command(
     }
     let stderr = tokio::time::timeout(ERRORS_TIMEOUT, errors).await;
     let stderr = stderr.ok().and_then(std::result::Result::ok);
-    Err(exit_error(status, &stderr.unwrap_or_default()))
+    let error = exit_error(status);
+    Err(stderr.unwrap_or_default().attach_to_error(error, ": "))
 }
 
-fn exit_error(status: ExitStatus, stderr: &str) -> Error {
+fn exit_error(status: ExitStatus) -> Error {
     let how = match status.code() {
         Some(code) => format!("the backup command failed with exit status {code}"),
         None => format!("the backup command was terminated: {status}"),
     };
-    let error = match stderr {
-        "" => Error::precondition(how),
-        stderr => Error::precondition(format!("{how}: {stderr}")),
-    };
-    error.hint("run the command manually on that host, with a file as its input")
+    Error::precondition(how).hint("run the command manually on that host, with a file as its input")
 }
 
-/// Returns the end of the command's error output, in one line.
-async fn read_stderr_tail(mut errors: impl AsyncRead + Unpin) -> String {
-    let (mut kept, mut piece) = (Vec::new(), [0; 1024]);
-    while let Ok(read @ 1..) = errors.read(&mut piece).await {
-        kept.extend(piece.iter().take(read));
-        kept.drain(..kept.len().saturating_sub(ERRORS_BYTES_MAX));
+async fn read_stderr_tail(mut errors: impl AsyncRead + Unpin) -> OutputTail<ERRORS_BYTES_MAX> {
+    let (mut tail, mut chunk) = (OutputTail::<ERRORS_BYTES_MAX>::default(), [0; 1024]);
+    while let Ok(read @ 1..) = errors.read(&mut chunk).await {
+        tail.append(chunk.get(..read).unwrap_or_default());
     }
-    let text = String::from_utf8_lossy(&kept);
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+    tail
 }

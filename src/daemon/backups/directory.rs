@@ -31,9 +31,8 @@ pub(super) fn write_backup_file(
         ));
     }
     let path = folder.join(name);
-    let output = BackupOutput::create(&path)?;
-    let (output, bytes) =
-        content.write_encrypted(output, |error| BackupOutput::write_error(&path, error))?;
+    let mut output = BackupOutput::create(&path)?;
+    let bytes = content.write_encrypted(&mut output, |e| BackupOutput::write_error(&path, e))?;
     output.finish()?;
     let keep = schedule.keep.unwrap_or(KEEP_DEFAULT);
     if let Err(error) = prune_old_backups(folder, name, aliases, keep) {

@@ -109,13 +109,12 @@ struct BackupContent {
 }
 
 impl BackupContent {
-    /// Writes the whole content to `to`, encrypted. Blocks. Returns the writer and the number of
-    /// bytes written.
-    fn write_encrypted<W: Write>(
+    /// Writes the whole content to `to`, encrypted. Blocks. Returns the number of bytes written.
+    fn write_encrypted(
         mut self,
-        to: W,
+        to: impl Write,
         failed: impl Fn(&io::Error) -> Error,
-    ) -> Result<(W, u64)> {
+    ) -> Result<u64> {
         let mut encrypted = self.key.encrypt_to(CountingWriter { to, bytes: 0 })?;
         while let Some(part) = self.next_part()? {
             encrypted.write_all(&part.data).map_err(|e| failed(&e))?;
@@ -129,8 +128,7 @@ impl BackupContent {
             Error::unavailable("backup aborted: the destination accepted no data for a minute")
                 .hint("check that host for a hung disk or backup command")
         })?;
-        let counted = encrypted.finish().map_err(|e| failed(&e))?;
-        Ok((counted.to, counted.bytes))
+        Ok(encrypted.finish().map_err(|e| failed(&e))?.bytes)
     }
 
     fn next_part(&mut self) -> Result<Option<BackupPart>> {
@@ -160,6 +158,28 @@ impl<W: Write> Write for CountingWriter<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.to.flush()
+    }
+}
+
+/// The last `BYTES_MAX` bytes of a command's output.
+#[derive(Default)]
+struct OutputTail<const BYTES_MAX: usize>(Vec<u8>);
+
+impl<const BYTES_MAX: usize> OutputTail<BYTES_MAX> {
+    fn append(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+        let excess = self.0.len().saturating_sub(BYTES_MAX);
+        self.0.drain(..excess);
+    }
+
+    /// Appends the output, unless it is blank, to an error's message: in one line, after `separator`.
+    fn attach_to_error(&self, mut error: Error, separator: &str) -> Error {
+        let text = String::from_utf8_lossy(&self.0);
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        if !text.is_empty() {
+            error.message = format!("{}{separator}{text}", error.message);
+        }
+        error
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use super::ScheduledBackupWriter;
+use super::{OutputTail, ScheduledBackupWriter};
 
 /// Timeout of calls to the managers, such as for a change of leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -158,10 +158,10 @@ async fn read_volume(
         service_id: copy.service_id.clone(),
     };
     let mut guard = VolumeCopyGuard::new(&client, hooks, Some(held));
-    let mut output = OutputTail::default();
+    let mut output = OutputTail::<OUTPUT_BYTES_MAX>::default();
     let copied = async {
         let begun = guard.before_copy(|text| output.append(text)).await;
-        begun.map_err(|error| output.attach_to_error(error))?;
+        begun.map_err(|error| output.attach_to_error(error, "; output: "))?;
         let warning = tokio::select! {
             copied = forward_archive(&client, &copy, &out) => copied,
             lost = guard.wait_until_hold_lost() => Err(lost),
@@ -181,9 +181,9 @@ async fn read_volume(
         // The file is complete, whatever becomes of the tasks.
         let _ = tokio::time::timeout(SILENCE_MAX, out.send(None)).await;
     }
-    let mut output = OutputTail::default();
+    let mut output = OutputTail::<OUTPUT_BYTES_MAX>::default();
     let ended = guard.after_copy(|text| output.append(text)).await;
-    let ended = ended.map_err(|error| output.attach_to_error(error));
+    let ended = ended.map_err(|error| output.attach_to_error(error, "; output: "));
     let warning = copied?;
     Ok(ended.err().map_or(warning, |error| error.message))
 }
@@ -216,31 +216,6 @@ async fn forward_archive(
                     return Ok(String::new());
                 }
             }
-        }
-    }
-}
-
-/// End of a command's output.
-#[derive(Default)]
-struct OutputTail(Vec<u8>);
-
-impl OutputTail {
-    fn append(&mut self, text: &[u8]) {
-        self.0.extend_from_slice(text);
-        let excess = self.0.len().saturating_sub(OUTPUT_BYTES_MAX);
-        self.0.drain(..excess);
-    }
-
-    /// Adds what the command has said to its error.
-    fn attach_to_error(&self, error: Error) -> Error {
-        let text = String::from_utf8_lossy(&self.0);
-        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        match text.as_str() {
-            "" => error,
-            text => Error {
-                message: format!("{}; output: {text}", error.message),
-                ..error
-            },
         }
     }
 }

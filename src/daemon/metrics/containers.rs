@@ -2,7 +2,7 @@
 //! metric, so that dashboards for cAdvisor work. Pure.
 
 use skep_proto::v1::{HostLoad, TaskLoad, TrafficLoad};
-use skep_worker::RecentLoads;
+use skep_worker::{RecentLoads, TaskMetadata};
 
 use super::text::{MetricKind, MetricsWriter};
 
@@ -99,15 +99,18 @@ pub fn write_usage_metrics(
         memory_usage_bytes: used,
         ..TaskLoad::default()
     };
+    let tasks: Vec<_> = reading
+        .tasks
+        .iter()
+        .filter_map(|task| Some((task, loads.labels.metadata_for_task(&task.task_id)?)))
+        .collect();
     for (name, kind, help, value) in OF_TASKS {
         let mut family = page.start_family(name, *kind, help);
         if value(&all) > 0.0 {
             family.add_sample(&[("id", "/")], value(&all));
         }
-        for task in &reading.tasks {
-            with_cadvisor_labels(loads, task, node_id, |labels| {
-                family.add_sample(labels, value(task));
-            });
+        for (task, named) in &tasks {
+            family.add_sample(&cadvisor_labels(task, named, node_id), value(task));
         }
     }
     let mut seen = page.start_family(
@@ -115,26 +118,20 @@ pub fn write_usage_metrics(
         MetricKind::Gauge,
         "Last time a container was seen by the exporter.",
     );
-    for task in &reading.tasks {
-        with_cadvisor_labels(loads, task, node_id, |labels| {
-            seen.add_sample(labels, now_s)
-        });
+    for (task, named) in &tasks {
+        seen.add_sample(&cadvisor_labels(task, named, node_id), now_s);
     }
     write_machine_metrics(page, &host);
     write_traffic_metrics(page, &reading.traffic);
 }
 
-/// Calls `write` with the labels that cAdvisor gives to the task's container.
-fn with_cadvisor_labels(
-    loads: &RecentLoads,
-    task: &TaskLoad,
-    node_id: &str,
-    mut write: impl FnMut(&[(&str, &str)]),
-) {
-    let Some(named) = loads.labels.metadata_for_task(&task.task_id) else {
-        return;
-    };
-    write(&[
+/// Returns the labels that cAdvisor gives to a task's container.
+fn cadvisor_labels<'a>(
+    task: &'a TaskLoad,
+    named: &'a TaskMetadata,
+    node_id: &'a str,
+) -> [(&'a str, &'a str); 8] {
+    [
         ("name", &named.container),
         ("image", &named.image),
         ("container_label_com_docker_stack_namespace", &named.stack),
@@ -152,32 +149,31 @@ fn with_cadvisor_labels(
             "container_label_com_docker_swarm_task_name",
             &named.container,
         ),
-    ]);
+    ]
 }
 
 fn write_machine_metrics(page: &mut MetricsWriter, host: &HostLoad) {
-    let mut gauge = |name: &str, help: &str, value: f64| page.write_gauge(name, help, value);
-    gauge(
+    page.write_gauge(
         "machine_cpu_cores",
         "Number of logical CPU cores.",
         host.cpus.into(),
     );
-    gauge(
+    page.write_gauge(
         "machine_memory_bytes",
         "Amount of memory installed on the machine.",
         host.memory_total_bytes as f64,
     );
-    gauge(
+    page.write_gauge(
         "skep_host_load1",
         "Load average of the host over one minute.",
         f64::from(host.load1_milli) / 1e3,
     );
-    gauge(
+    page.write_gauge(
         "skep_host_disk_size_bytes",
         "Size of the disk with the daemon's data directory.",
         host.disk_total_bytes as f64,
     );
-    gauge(
+    page.write_gauge(
         "skep_host_disk_available_bytes",
         "Free space on the disk with the daemon's data directory.",
         host.disk_available_bytes as f64,

@@ -16,11 +16,10 @@ pub fn write_node_metrics(page: &mut MetricsWriter, info: &InfoResponse, has_fai
         "Version of the daemon.",
     );
     build.add_sample(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
-    let flag = |is: bool| f64::from(u8::from(is));
     page.write_gauge(
         "skep_engine_up",
         "Whether the host's Docker Engine is responding (1) or not (0).",
-        flag(info.engine_error.is_empty()),
+        f64::from(info.engine_error.is_empty()),
     );
     page.write_gauge(
         "skep_tasks_running",
@@ -35,12 +34,12 @@ pub fn write_node_metrics(page: &mut MetricsWriter, info: &InfoResponse, has_fai
     page.write_gauge(
         "skep_manager",
         "Whether this node is a manager (1) or not (0).",
-        flag(info.manager || has_failed),
+        f64::from(info.manager || has_failed),
     );
     page.write_gauge(
         "skep_manager_failed",
         "Whether this node's manager is stopped because its store failed (1) or not (0).",
-        flag(has_failed),
+        f64::from(has_failed),
     );
 }
 
@@ -59,7 +58,7 @@ pub fn write_manager_metrics(page: &mut MetricsWriter, manager: &Manager, store_
         (
             "skep_raft_leader",
             "Whether this manager is the leader (1) or not (0).",
-            f64::from(u8::from(info.leader)),
+            f64::from(info.leader),
         ),
         (
             "skep_raft_voters",
@@ -122,7 +121,7 @@ fn write_manager_health(page: &mut MetricsWriter, manager: &Manager) {
             ("node_name", node.hostname()),
             ("problem", problem.map_or("", String::as_str)),
         ];
-        family.add_sample(&labels, f64::from(u8::from(problem.is_none())));
+        family.add_sample(&labels, f64::from(problem.is_none()));
     }
 }
 

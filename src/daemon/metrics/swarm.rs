@@ -275,7 +275,7 @@ fn write_node_status_metrics(page: &mut MetricsWriter, world: &World) {
             ("state", node.state().word()),
         ];
         let is_ready = node.state() == NodeState::Ready;
-        family.add_sample(&labels, f64::from(u8::from(is_ready)));
+        family.add_sample(&labels, f64::from(is_ready));
     }
     let mut family = page.start_family(
         "skep_node_certificate_expiry_timestamp_seconds",
