@@ -11,7 +11,7 @@ use skep_proto::v1::{EndManagerRequest, Node, NodeState, Reachability, Task, end
 use skep_proto::{Error, Result};
 
 use super::round::{find_manager, is_running};
-use super::{Manager, with_timeout};
+use super::{CHECK_TIMEOUT, Manager, with_timeout};
 
 /// Duration of the cut after each renewal.
 const LEASE: Duration = Duration::from_secs(10);
@@ -146,7 +146,7 @@ impl HostDrill {
         let services = BTreeSet::from_iter(services).into_iter();
         let filters = services.map(|id| filter_term("service", id)).collect();
         let tasks = self.leader.list_tasks(filters).await?;
-        Ok((self.leader.list_nodes().await?, tasks))
+        Ok((self.leader.list_nodes(CHECK_TIMEOUT).await?, tasks))
     }
 
     fn node_has_state(&self, nodes: &[Node], state: NodeState) -> bool {

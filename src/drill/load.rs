@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    ContainerSpec, CreateService, Kind, ListRequest, Replicated, ServiceSpec, TaskSpec,
-    WriteRequest, object, service_spec::Mode, write_request::Verb,
+    ContainerSpec, CreateService, Replicated, ServiceSpec, TaskSpec, WriteRequest,
+    service_spec::Mode, write_request::Verb,
 };
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
@@ -74,25 +74,47 @@ impl LoadGenerator {
         for manager in managers {
             for call in [CallKind::Write, CallKind::Read] {
                 for _ in 0..options.clients {
-                    let number = load.clients.len();
-                    load.clients.push(Client {
-                        at: manager.hostname.clone(),
-                        call,
-                    });
-                    load.tasks.spawn(run_client(
-                        number,
-                        call,
-                        manager.clone(),
-                        format!("{prefix}-{number}"),
-                        options.pause,
-                        load.samples.clone(),
-                        load.stop.clone(),
-                    ));
+                    load.spawn_client(manager.clone(), call, prefix, options.pause);
                 }
             }
         }
         load.tasks.close();
         load
+    }
+
+    fn spawn_client(&mut self, manager: Manager, call: CallKind, prefix: &str, pause: Duration) {
+        let number = self.clients.len();
+        let at = manager.hostname.clone();
+        self.clients.push(Client { at, call });
+        let prefix = format!("{prefix}-{number}");
+        let (samples, stop) = (self.samples.clone(), self.stop.clone());
+        self.tasks.spawn(async move {
+            for round in 0_u64.. {
+                let started = Instant::now();
+                let result = match call {
+                    CallKind::Write => create_service(&manager, format!("{prefix}-{round}")).await,
+                    CallKind::Read => fetch_leader_id(&manager).await,
+                };
+                let sample = CallSample {
+                    client: number,
+                    call,
+                    started,
+                    ended: Instant::now(),
+                    result: result.map_err(|e| e.to_string()),
+                };
+                {
+                    let mut samples = samples.lock();
+                    if samples.len() >= SAMPLES_MAX {
+                        return;
+                    }
+                    samples.push(sample);
+                }
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = tokio::time::sleep(pause) => {}
+                }
+            }
+        });
     }
 
     /// Returns the shared log, to which the clients append their calls.
@@ -120,42 +142,6 @@ impl LoadGenerator {
         self.request_stop();
         let _ = tokio::time::timeout(CALL_TIMEOUT, self.tasks.wait()).await;
         self.samples()
-    }
-}
-
-async fn run_client(
-    number: usize,
-    call: CallKind,
-    manager: Manager,
-    prefix: String,
-    pause: Duration,
-    samples: Arc<Mutex<Vec<CallSample>>>,
-    stop: CancellationToken,
-) {
-    for round in 0_u64.. {
-        let started = Instant::now();
-        let result = match call {
-            CallKind::Write => create_service(&manager, format!("{prefix}-{round}")).await,
-            CallKind::Read => fetch_leader_id(&manager).await,
-        };
-        let sample = CallSample {
-            client: number,
-            call,
-            started,
-            ended: Instant::now(),
-            result: result.map_err(|e| e.to_string()),
-        };
-        {
-            let mut samples = samples.lock();
-            if samples.len() >= SAMPLES_MAX {
-                return;
-            }
-            samples.push(sample);
-        }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
-        }
     }
 }
 
@@ -187,20 +173,11 @@ async fn create_service(manager: &Manager, name: String) -> Result<String> {
 }
 
 /// Returns the node id of the leader, as `manager` reads it.
-pub async fn fetch_leader_id(manager: &Manager) -> Result<String> {
-    let mut request = tonic::Request::new(ListRequest {
-        kind: Kind::Node.into(),
-        ..ListRequest::default()
-    });
-    request.set_timeout(CALL_TIMEOUT);
-    let list = manager.control_client().list(request).await?.into_inner();
-    list.objects
-        .into_iter()
-        .find_map(|object| match object.object {
-            Some(object::Object::Node(node)) if node.manager.as_ref().is_some_and(|m| m.leader) => {
-                Some(node.id().to_owned())
-            }
-            _ => None,
-        })
+async fn fetch_leader_id(manager: &Manager) -> Result<String> {
+    let nodes = manager.list_nodes(CALL_TIMEOUT).await?;
+    nodes
+        .iter()
+        .find(|node| node.manager.as_ref().is_some_and(|m| m.leader))
+        .map(|node| node.id().to_owned())
         .ok_or_else(|| Error::unavailable("the swarm has no leader"))
 }

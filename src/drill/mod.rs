@@ -132,6 +132,7 @@ impl Manager {
         &self,
         kind: Kind,
         filters: Vec<FilterTerm>,
+        timeout: Duration,
         select: impl Fn(Object) -> Option<T>,
     ) -> Result<Vec<T>> {
         let list = ListRequest {
@@ -139,20 +140,19 @@ impl Manager {
             filters,
             ..ListRequest::default()
         };
-        let response = self
-            .control_client()
-            .list(with_timeout(list, CHECK_TIMEOUT))
-            .await?;
+        let request = with_timeout(list, timeout);
+        let response = self.control_client().list(request).await?;
         let objects = response.into_inner().objects.into_iter();
         Ok(objects.filter_map(|o| select(o.object?)).collect())
     }
 
-    async fn list_nodes(&self) -> Result<Vec<Node>> {
+    async fn list_nodes(&self, timeout: Duration) -> Result<Vec<Node>> {
         let select = |object| match object {
             Object::Node(node) => Some(node),
             _ => None,
         };
-        self.list_objects(Kind::Node, Vec::new(), select).await
+        self.list_objects(Kind::Node, Vec::new(), timeout, select)
+            .await
     }
 
     async fn list_tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
@@ -160,7 +160,8 @@ impl Manager {
             Object::Task(task) => Some(task),
             _ => None,
         };
-        self.list_objects(Kind::Task, filters, select).await
+        self.list_objects(Kind::Task, filters, CHECK_TIMEOUT, select)
+            .await
     }
 
     fn control_client(&self) -> ControlClient<Channel> {

@@ -153,48 +153,21 @@ pub fn format_round(report: &Report, columns: usize) -> String {
     let (round, failure) = (report.round, report.mode.past_participle());
     let mut out = format!("Round {round}: leader {} {failure}\n", report.old_leader);
     let time = |d: Option<Duration>| d.map_or_else(|| "never".to_owned(), format_duration);
-    let rows = [
-        (
-            "new leader",
-            format!(
-                "{} after {}",
-                report.new_leader,
-                time(report.new_leader_after)
-            ),
-        ),
-        ("first write after", time(report.first_write_after)),
-        ("first read after", time(report.first_read_after)),
-        (
-            "writes lost",
-            format!(
-                "{} of {} acknowledged",
-                report.writes_lost, report.writes_acknowledged
-            ),
-        ),
-        (
-            "tasks changed",
-            format!(
-                "{} of {} running",
-                report.tasks_changed, report.tasks_watched
-            ),
-        ),
-        (
-            "manager back",
-            report.back_after.map_or_else(
-                || "not yet".to_owned(),
-                |d| format!("{} after the clients", format_duration(d)),
-            ),
-        ),
-    ];
-    for (name, figure) in rows {
-        let _ = writeln!(out, "  {name:<18} {figure}");
-    }
-    let longest = report
-        .clients
-        .iter()
-        .map(|c| c.longest_gap)
-        .max()
-        .unwrap_or_default();
+    let mut row = |name: &str, figure: String| write_row(&mut out, name, &figure);
+    let (leader, after) = (&report.new_leader, time(report.new_leader_after));
+    row("new leader", format!("{leader} after {after}"));
+    row("first write after", time(report.first_write_after));
+    row("first read after", time(report.first_read_after));
+    let (lost, writes) = (report.writes_lost, report.writes_acknowledged);
+    row("writes lost", format!("{lost} of {writes} acknowledged"));
+    let (changed, tasks) = (report.tasks_changed, report.tasks_watched);
+    row("tasks changed", format!("{changed} of {tasks} running"));
+    let back = match report.back_after {
+        Some(after) => format!("{} after the clients", format_duration(after)),
+        None => "not yet".to_owned(),
+    };
+    row("manager back", back);
+    let longest = longest_gap(report).unwrap_or_default();
     let name_width = report.clients.iter().map(|c| c.at.len()).max().unwrap_or(0);
     let window = TimeWindow::for_failure(
         report.ended_at,
@@ -222,6 +195,15 @@ pub fn format_round(report: &Report, columns: usize) -> String {
     out
 }
 
+fn write_row(out: &mut String, name: &str, figure: &str) {
+    let _ = writeln!(out, "  {name:<18} {figure}");
+}
+
+/// Returns the longest interruption that any client saw.
+fn longest_gap(report: &Report) -> Option<Duration> {
+    report.clients.iter().map(|c| c.longest_gap).max()
+}
+
 /// Summarizes several rounds: minimum, median and maximum of each measured time.
 pub fn format_summary(reports: &[Report]) -> String {
     let mut out = format!("{} rounds (median, least to most)\n", reports.len());
@@ -230,9 +212,7 @@ pub fn format_summary(reports: &[Report]) -> String {
         ("new leader after", |r| r.new_leader_after),
         ("first write after", |r| r.first_write_after),
         ("first read after", |r| r.first_read_after),
-        ("longest gap", |r| {
-            r.clients.iter().map(|c| c.longest_gap).max()
-        }),
+        ("longest gap", longest_gap),
     ];
     for (name, figure) in figures {
         let mut times: Vec<Duration> = reports.iter().filter_map(figure).collect();
@@ -240,24 +220,16 @@ pub fn format_summary(reports: &[Report]) -> String {
         if let (Some(least), Some(most), Some(median)) =
             (times.first(), times.last(), times.get(times.len() / 2))
         {
-            let _ = writeln!(
-                out,
-                "  {name:<18} {} ({} to {})",
-                format_duration(*median),
-                format_duration(*least),
-                format_duration(*most)
-            );
+            let [median, least, most] = [*median, *least, *most].map(format_duration);
+            write_row(&mut out, name, &format!("{median} ({least} to {most})"));
         }
     }
     let lost: usize = reports.iter().map(|r| r.writes_lost).sum();
     let acknowledged: usize = reports.iter().map(|r| r.writes_acknowledged).sum();
     let changed: usize = reports.iter().map(|r| r.tasks_changed).sum();
-    let _ = writeln!(
-        out,
-        "  {:<18} {lost} of {acknowledged} acknowledged",
-        "writes lost"
-    );
-    let _ = writeln!(out, "  {:<18} {changed}", "tasks changed");
+    let lost = format!("{lost} of {acknowledged} acknowledged");
+    write_row(&mut out, "writes lost", &lost);
+    write_row(&mut out, "tasks changed", &changed.to_string());
     out
 }
 

@@ -8,8 +8,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    EndManagerRequest, Kind, Reachability, RemoveService, Task, TaskState, WriteRequest,
-    end_manager_request, object, write_request::Verb,
+    EndManagerRequest, Kind, Node, NodeState, Reachability, RemoveService, Task, TaskState,
+    WriteRequest, end_manager_request, object, write_request::Verb,
 };
 use skep_proto::{Error, Result};
 
@@ -69,10 +69,11 @@ impl<'a> Round<'a> {
         let leader = find_manager(managers, &plan.leader)?;
         if options.mode == LeaderFailureMode::Cut && is_local_addr(&leader.addr) {
             return Err(Error::precondition(format!(
-            "the leader {} is on this host: partitioning its network would also cut off the drill",
-            leader.hostname
-        ))
-        .hint("run the drill on another host; use a context if that host is not a manager"));
+                "the leader {} is on this host: partitioning its network would also cut off the \
+                 drill",
+                leader.hostname
+            ))
+            .hint("run the drill on another host; use a context if that host is not a manager"));
         }
         let survivors: Vec<Manager> = managers
             .iter()
@@ -182,6 +183,9 @@ impl<'a> Round<'a> {
             .and_then(|s| s.result.as_ref().ok())
             .and_then(|id| self.managers.iter().find(|m| m.node_id == *id))
             .map_or_else(String::new, |m| m.hostname.clone());
+        let clients = load.clients.iter().enumerate();
+        let clients =
+            clients.map(|(n, client)| ClientReport::from_samples(n, client, &samples, end.at));
         Ok(Report {
             round: self.number,
             mode: options.mode,
@@ -190,14 +194,7 @@ impl<'a> Round<'a> {
             new_leader_after: new_leader_id.map(|s| s.ended - end.at),
             first_write_after: recovery_time(&samples, CallKind::Write, end),
             first_read_after: recovery_time(&samples, CallKind::Read, end),
-            clients: load
-                .clients
-                .iter()
-                .enumerate()
-                .map(|(number, client)| {
-                    ClientReport::from_samples(number, client, &samples, end.at)
-                })
-                .collect(),
+            clients: clients.collect(),
             writes_acknowledged: acknowledged.len(),
             writes_lost: lost,
             tasks_watched: self.tasks_before.len(),
@@ -246,13 +243,13 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
         LeaderFailureMode::Stop => end_manager_request::Mode::Stop,
         LeaderFailureMode::Cut => end_manager_request::Mode::Cut,
     };
-    let mut request = tonic::Request::new(EndManagerRequest {
+    let request = EndManagerRequest {
         mode: mode.into(),
         cut_for_ns: i64::try_from(options.cut_for.as_nanos()).unwrap_or(i64::MAX),
         term,
         ..EndManagerRequest::default()
-    });
-    request.set_timeout(END_TIMEOUT);
+    };
+    let request = with_timeout(request, END_TIMEOUT);
     let told_at = Instant::now();
     let answer = leader.control_client().end_manager(request).await;
     let gone_at = Instant::now();
@@ -311,18 +308,16 @@ async fn wait_for_old_leader_to_return(
     node_id: &str,
     patience: Duration,
 ) -> Option<Duration> {
+    let is_back = |node: &Node| {
+        let reachability = node.manager.as_ref().map(|m| m.reachability());
+        node.id() == node_id
+            && reachability == Some(Reachability::Reachable)
+            && node.state() == NodeState::Ready
+    };
     let began = Instant::now();
     while began.elapsed() < patience {
-        let is_back = witness.list_nodes().await.is_ok_and(|nodes| {
-            nodes.iter().any(|n| {
-                n.id() == node_id
-                    && n.manager
-                        .as_ref()
-                        .is_some_and(|m| m.reachability() == Reachability::Reachable)
-                    && n.state() == skep_proto::v1::NodeState::Ready
-            })
-        });
-        if is_back {
+        let nodes = witness.list_nodes(CHECK_TIMEOUT).await;
+        if nodes.is_ok_and(|nodes| nodes.iter().any(is_back)) {
             return Some(began.elapsed());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -363,7 +358,7 @@ async fn fetch_failover_plan(managers: &[Manager]) -> Result<FailoverPlan> {
     let mut refused = None;
     let mut why = Error::precondition("the swarm has no managers");
     for manager in managers {
-        match manager.list_nodes().await {
+        match manager.list_nodes(CHECK_TIMEOUT).await {
             Ok(nodes) => match plan_failover(&nodes) {
                 Ok(plan) => return Ok(plan),
                 Err(error) => refused = Some(error),
@@ -380,7 +375,9 @@ async fn list_services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
         _ => None,
     };
     let filters = vec![filter_term("name", prefix)];
-    manager.list_objects(Kind::Service, filters, select).await
+    manager
+        .list_objects(Kind::Service, filters, CHECK_TIMEOUT, select)
+        .await
 }
 
 /// Removes the services whose names begin with `prefix`; returns how many there were.

@@ -124,11 +124,6 @@ impl Field {
         use Field::{Age, Connections, Cpu, Memory, Tasks, Traffic};
         matches!(self, Tasks | Cpu | Memory | Connections | Traffic | Age)
     }
-
-    /// Whether a list can be sorted by this field.
-    pub fn is_sortable(self) -> bool {
-        !matches!(self, Self::Curve)
-    }
 }
 
 /// Chooses the columns that fit into a screen, with their widths. `name_width` is the width of the
@@ -300,17 +295,14 @@ pub(super) fn task_state_cell(swarm: &SwarmSnapshot, task: &Task) -> (Style, Str
     if swarm.is_task_lost(task) {
         return (BAD, "lost".to_owned());
     }
-    let style = match task.state {
-        _ if !task.should_run => DIM,
-        TaskState::Running if task.health == "unhealthy" => BAD,
-        TaskState::Running | TaskState::Complete => GOOD,
-        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => BAD,
-        _ => WARNING,
-    };
-    let word = match task.state {
-        state if !task.should_run && state <= TaskState::Running => "stopping",
-        TaskState::Running if task.health == "unhealthy" => "unhealthy",
-        state => state.word(),
+    let word = task.state.word();
+    let (style, word) = match task.state {
+        state if !task.should_run && state <= TaskState::Running => (DIM, "stopping"),
+        _ if !task.should_run => (DIM, word),
+        TaskState::Running if task.health == "unhealthy" => (BAD, "unhealthy"),
+        TaskState::Running | TaskState::Complete => (GOOD, word),
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => (BAD, word),
+        _ => (WARNING, word),
     };
     (style, word.to_owned())
 }

@@ -180,7 +180,7 @@ impl List {
     /// Sorts by the next column to the right, or to the left.
     pub fn sort_by_next_column(&mut self, is_right: bool) {
         let fields = self.columns().iter().map(|c| c.field);
-        let fields: Vec<Field> = fields.filter(|f| f.is_sortable()).collect();
+        let fields: Vec<Field> = fields.filter(|f| *f != Field::Curve).collect();
         let index = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
         let next = index + if is_right { 1 } else { fields.len() - 1 };
         if let Some(field) = fields.get(next % fields.len().max(1)) {
