@@ -165,6 +165,12 @@ impl<'a> NamespaceClaims<'a> {
         all
     }
 
+    /// Whether pods still use the data of a deleted claim with this name.
+    pub fn is_terminating(&self, claim: &str) -> bool {
+        let mut volumes = self.volumes_for_claim(claim).into_iter();
+        volumes.any(|name| self.volumes.is_being_deleted(&name))
+    }
+
     /// Returns the ordinals of a template's claims: those of its pods, and those that have data.
     pub fn template_ordinals(&self, owner: &VolumeOwner) -> BTreeSet<u32> {
         let replicas = self.templates.get(owner).and_then(|own| own.replicas);

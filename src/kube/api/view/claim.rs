@@ -46,7 +46,7 @@ pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec
                         .stored
                         .contains_key(&VolumeOwner::Claim(name.clone()))
                     && template_of(name) == Some(owner)
-                    && !is_claim_terminating(&claims, name)
+                    && !claims.is_terminating(name)
             });
             own.extend(names.map(|name| claim_from_template(&claims, template, &name)));
         }
@@ -56,11 +56,6 @@ pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec
         all.append(&mut own);
     }
     all
-}
-
-fn is_claim_terminating(claims: &NamespaceClaims<'_>, claim: &str) -> bool {
-    let mut volumes = claims.volumes_for_claim(claim).into_iter();
-    volumes.any(|name| claims.volumes.is_being_deleted(&name))
 }
 
 /// Returns the claim of one pod of a StatefulSet.
@@ -110,7 +105,7 @@ fn fill_claim_status(claim: &mut Value, claims: &NamespaceClaims<'_>, state: &Sw
         ))
     });
     let (phase, problem) = match lost {
-        _ if is_claim_terminating(claims, name) => {
+        _ if claims.is_terminating(name) => {
             let why = "pods still use the data of a deleted claim with this name; the data is removed \
                  once they terminate";
             ("Pending", Some(("VolumeDeleted", why.to_owned())))

@@ -15,10 +15,10 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::super::claims::{self, CLAIM, NamespaceClaims, mounts};
-use super::super::state::SwarmObjects;
+use super::super::state::{self, SwarmObjects};
 use super::super::stored::{self, ObjectRecord};
 use super::super::workload::Workload;
-use super::ValidatedObject;
+use super::Writer;
 use crate::import::claim::VolumeOwner;
 use crate::str_at;
 
@@ -41,67 +41,182 @@ fn claim_owners(workload: &Value) -> BTreeSet<VolumeOwner> {
     wanted.map(|wanted| wanted.owner).collect()
 }
 
-/// Stores a new claim with its volume.
-pub(super) async fn create_claim(
-    client: &Client,
-    draft: &ValidatedObject,
-    record: &mut ObjectRecord,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let (space, name) = (&draft.target.space, &draft.target.name);
-    let _guard = lock_claim_bindings().await?;
-    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
-    let mut claims = NamespaceClaims::from_state(&state, space);
-    let owner = VolumeOwner::Claim(name.clone());
-    let chosen = claims.bindings.bind_dedicated_volume(&owner, |_| true);
-    chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
-    record.volumes = claims.bindings.recorded_sources(&owner);
-    let mut volumes = claims.volumes_for_claim(name).into_iter();
-    if volumes.any(|volume| state.volumes.is_being_deleted(&volume)) {
-        warnings.push(format!(
-            "claim {name} is pending: pods still use a deleted claim with this name, whose data \
-             is deleted once they terminate"
-        ));
+impl Writer<'_> {
+    /// Stores a new claim with its volume.
+    pub(super) async fn create_claim(&mut self, record: &mut ObjectRecord) -> Result<()> {
+        let (space, name) = (&self.target.space, &self.target.name);
+        let _guard = lock_claim_bindings().await?;
+        let state = SwarmObjects::read(self.client, CLAIM, space, name).await?;
+        let mut claims = NamespaceClaims::from_state(&state, space);
+        let owner = VolumeOwner::Claim(name.clone());
+        let chosen = claims.bindings.bind_dedicated_volume(&owner, |_| true);
+        chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
+        record.volumes = claims.bindings.recorded_sources(&owner);
+        if claims.is_terminating(name) {
+            self.warnings.push(format!(
+                "claim {name} is pending: pods still use a deleted claim with this name, whose \
+                 data is deleted once they terminate"
+            ));
+        }
+        if !self.is_dry_run {
+            stored::save_object(self.client, record, None).await?;
+        }
+        Ok(())
     }
-    if !draft.is_dry_run {
-        stored::save_object(client, record, None).await?;
-    }
-    Ok(())
-}
 
-/// Gives the mounts of claims in the spec of the workload `object` their volumes. Those that the service
-/// `now` has stay.
-pub(super) async fn bind_mounts(
-    client: &Client,
-    draft: &ValidatedObject,
-    object: &Value,
-    spec: &mut ServiceSpec,
-    now: Option<&Service>,
-) -> Result<Vec<String>> {
-    let old = now.map(|now| Workload::from_service(now).record.object);
-    let all: BTreeSet<VolumeOwner> = old.iter().chain([object]).flat_map(claim_owners).collect();
-    if all.is_empty() {
-        return Ok(Vec::new());
+    /// Gives the mounts of claims in the spec of the workload `object` their volumes. Those that the service
+    /// `now` has stay.
+    pub(super) async fn bind_mounts(
+        &mut self,
+        object: &Value,
+        spec: &mut ServiceSpec,
+        now: Option<&Service>,
+    ) -> Result<()> {
+        let old = now.map(|now| Workload::from_service(now).record.object);
+        let all: BTreeSet<VolumeOwner> =
+            old.iter().chain([object]).flat_map(claim_owners).collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        let (space, name) = (&self.target.space, &self.target.name);
+        let _guard = lock_claim_bindings().await?;
+        let state = SwarmObjects::read(self.client, CLAIM, space, name).await?;
+        let mut claims = NamespaceClaims::from_state(&state, space);
+        self.warnings.extend(claims.bind_mounts(spec, object, now)?);
+        let shrinks =
+            |object: &Value| str_at(object, &format!("{RETENTION}/whenScaled")) == "Delete";
+        if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
+            self.warnings.push(format!(
+                "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no \
+                 effect: claims of removed pods are kept until you run kubectl delete pvc"
+            ));
+        }
+        if !self.is_dry_run {
+            for owner in &all {
+                let template = claims::stored_claim_template(space, object, owner);
+                store_bindings(self.client, &claims, owner, template).await?;
+            }
+        }
+        Ok(())
     }
-    let (space, name) = (&draft.target.space, &draft.target.name);
-    let _guard = lock_claim_bindings().await?;
-    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
-    let mut claims = NamespaceClaims::from_state(&state, space);
-    let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
-    let shrinks = |object: &Value| str_at(object, &format!("{RETENTION}/whenScaled")) == "Delete";
-    if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
-        warnings.push(format!(
-            "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no effect: \
-             claims of removed pods are kept until you run kubectl delete pvc"
-        ));
-    }
-    if !draft.is_dry_run {
+
+    /// Removes a workload. Its claims stay, unless it is a StatefulSet whose policy says otherwise.
+    pub(super) async fn remove_workload(&mut self, service: &Service) -> Result<()> {
+        let workload = Workload::from_service(service);
+        let object = &workload.record.object;
+        let all = claim_owners(object);
+        if all.is_empty() {
+            return Box::pin(self.remove_service(&workload)).await;
+        }
+        let state = SwarmObjects::read(self.client, CLAIM, workload.space, workload.name).await?;
+        let claims = NamespaceClaims::from_state(&state, workload.space);
         for owner in &all {
-            let template = claims::stored_claim_template(space, object, owner);
-            store_bindings(client, &claims, owner, template).await?;
+            store_bindings(self.client, &claims, owner, None).await?;
+        }
+        Box::pin(self.remove_service(&workload)).await?;
+        if str_at(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
+            return Ok(());
+        }
+        for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
+            for source in claims.bindings.recorded_sources(owner).values() {
+                for name in state.volumes.names_for_source(source) {
+                    self.discard_unshared_volume(&claims, owner, name).await?;
+                }
+            }
+            remove_unused_template(self.client, workload.space, owner).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a claim with its data.
+    pub(super) async fn delete_claim(&mut self) -> Result<()> {
+        let (space, name) = (&self.target.space, &self.target.name);
+        let state = SwarmObjects::read(self.client, CLAIM, space, name).await?;
+        let claims = NamespaceClaims::from_state(&state, space);
+        let owner = VolumeOwner::Claim(name.clone());
+        for volume in claims.volumes_for_claim(name) {
+            self.discard_unshared_volume(&claims, &owner, &volume)
+                .await?;
+        }
+        if let Some(stored) = claims.stored.get(&owner) {
+            stored::remove_object(self.client, stored).await?;
+        }
+        if let Some(workload) = claims.find_workload_using_claim(name) {
+            self.warnings.push(format!(
+                "{workload} still mounts the claim {name}: its data is deleted when the current \
+                 pods terminate, and new pods start empty"
+            ));
+        }
+        match claims.bindings.template_for_claim(name) {
+            Some((template, _)) => remove_unused_template(self.client, space, template).await,
+            None => Ok(()),
         }
     }
-    Ok(warnings)
+
+    /// Removes the workloads of a namespace, and deletes the data of all its claims.
+    pub(super) async fn delete_namespace_claims(&mut self, space: &str) -> Result<()> {
+        let state = SwarmObjects::read(self.client, CLAIM, space, space).await?;
+        let claims = NamespaceClaims::from_state(&state, space);
+        for (owner, _) in claims.bindings.iter() {
+            store_bindings(self.client, &claims, owner, None).await?;
+        }
+        for service in state::list_services(self.client, space).await? {
+            Box::pin(self.remove_service(&Workload::from_service(&service))).await?;
+        }
+        let sources = claims.bindings.iter().flat_map(|(_, own)| own.values());
+        let names: BTreeSet<&str> = sources
+            .flat_map(|s| state.volumes.names_for_source(s))
+            .collect();
+        for name in names {
+            self.schedule_volume_deletion(&claims, name).await?;
+        }
+        Ok(())
+    }
+
+    /// Discards a volume unless an earlier version gave it to another claim as well.
+    async fn discard_unshared_volume(
+        &mut self,
+        claims: &NamespaceClaims<'_>,
+        owner: &VolumeOwner,
+        name: &str,
+    ) -> Result<()> {
+        let Some(other) = claims.bindings.conflicting_owner(owner, name) else {
+            return self.schedule_volume_deletion(claims, name).await;
+        };
+        if claims.volumes.is_active(name) {
+            let other = other.name();
+            self.warnings.push(format!(
+                "volume {name} is not deleted, because an earlier version also bound it to the \
+                 claim {other}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Has the managers delete a volume once its tasks have ended.
+    async fn schedule_volume_deletion(
+        &mut self,
+        claims: &NamespaceClaims<'_>,
+        name: &str,
+    ) -> Result<()> {
+        if !claims.volumes.contains(name) {
+            return Ok(());
+        }
+        if !claims.volumes.is_in_namespace(name, claims.space) {
+            self.warnings.push(format!(
+                "volume {name} is not deleted, because it belongs to another stack"
+            ));
+            return Ok(());
+        }
+        let discard = Action::Discard(DiscardVolume {
+            when_unused: true,
+            ..DiscardVolume::default()
+        });
+        match self.client.update_volume_record(name, discard).await {
+            Err(error) if error.code() == Code::NotFound => Ok(()),
+            done => done.map(drop),
+        }
+    }
 }
 
 /// Stores the volumes of a claim or template, so that they are known without its workloads. `template`
@@ -151,89 +266,6 @@ async fn store_bindings(
     }
 }
 
-/// Removes a workload by `remove`. Its claims stay, unless it is a StatefulSet whose policy says otherwise.
-pub(super) async fn remove_workload(
-    client: &Client,
-    workload: &Workload<'_>,
-    remove: impl Future<Output = Result<()>>,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let object = &workload.record.object;
-    let all = claim_owners(object);
-    if all.is_empty() {
-        return remove.await;
-    }
-    let state = SwarmObjects::read(client, CLAIM, workload.space, workload.name).await?;
-    let claims = NamespaceClaims::from_state(&state, workload.space);
-    for owner in &all {
-        store_bindings(client, &claims, owner, None).await?;
-    }
-    remove.await?;
-    if str_at(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
-        return Ok(());
-    }
-    for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
-        for source in claims.bindings.recorded_sources(owner).values() {
-            for name in state.volumes.names_for_source(source) {
-                discard_unshared_volume(client, &claims, owner, name, warnings).await?;
-            }
-        }
-        remove_unused_template(client, workload.space, owner).await?;
-    }
-    Ok(())
-}
-
-/// Deletes a claim with its data.
-pub(super) async fn delete_claim(
-    client: &Client,
-    space: &str,
-    name: &str,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
-    let claims = NamespaceClaims::from_state(&state, space);
-    let owner = VolumeOwner::Claim(name.to_owned());
-    for volume in claims.volumes_for_claim(name) {
-        discard_unshared_volume(client, &claims, &owner, &volume, warnings).await?;
-    }
-    if let Some(stored) = claims.stored.get(&owner) {
-        stored::remove_object(client, stored).await?;
-    }
-    warnings.extend(claims.find_workload_using_claim(name).map(|workload| {
-        format!(
-            "{workload} still mounts the claim {name}: its data is deleted when the current pods \
-             terminate, and new pods start empty"
-        )
-    }));
-    match claims.bindings.template_for_claim(name) {
-        Some((template, _)) => remove_unused_template(client, space, template).await,
-        None => Ok(()),
-    }
-}
-
-/// Removes the workloads of a namespace by `remove`, and deletes the data of all its claims.
-pub(super) async fn delete_namespace_claims(
-    client: &Client,
-    space: &str,
-    remove: impl Future<Output = Result<()>>,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let state = SwarmObjects::read(client, CLAIM, space, space).await?;
-    let claims = NamespaceClaims::from_state(&state, space);
-    for (owner, _) in claims.bindings.iter() {
-        store_bindings(client, &claims, owner, None).await?;
-    }
-    remove.await?;
-    let sources = claims.bindings.iter().flat_map(|(_, own)| own.values());
-    let names: BTreeSet<&str> = sources
-        .flat_map(|s| state.volumes.names_for_source(s))
-        .collect();
-    for name in names {
-        schedule_volume_deletion(client, &claims, name, warnings).await?;
-    }
-    Ok(())
-}
-
 /// Removes a stored template that has neither a StatefulSet nor claims any more.
 async fn remove_unused_template(
     client: &Client,
@@ -252,52 +284,5 @@ async fn remove_unused_template(
             done => done,
         },
         _ => Ok(()),
-    }
-}
-
-/// Discards a volume unless an earlier version gave it to another claim as well.
-async fn discard_unshared_volume(
-    client: &Client,
-    claims: &NamespaceClaims<'_>,
-    owner: &VolumeOwner,
-    name: &str,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let Some(other) = claims.bindings.conflicting_owner(owner, name) else {
-        return schedule_volume_deletion(client, claims, name, warnings).await;
-    };
-    if claims.volumes.is_active(name) {
-        let other = other.name();
-        warnings.push(format!(
-            "volume {name} is not deleted, because an earlier version also bound it to the claim \
-             {other}"
-        ));
-    }
-    Ok(())
-}
-
-/// Has the managers delete a volume once its tasks have ended.
-async fn schedule_volume_deletion(
-    client: &Client,
-    claims: &NamespaceClaims<'_>,
-    name: &str,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    if !claims.volumes.contains(name) {
-        return Ok(());
-    }
-    if !claims.volumes.is_in_namespace(name, claims.space) {
-        warnings.push(format!(
-            "volume {name} is not deleted, because it belongs to another stack"
-        ));
-        return Ok(());
-    }
-    let discard = Action::Discard(DiscardVolume {
-        when_unused: true,
-        ..DiscardVolume::default()
-    });
-    match client.update_volume_record(name, discard).await {
-        Err(error) if error.code() == Code::NotFound => Ok(()),
-        done => done.map(drop),
     }
 }

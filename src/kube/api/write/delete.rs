@@ -1,27 +1,21 @@
 //! Deletes objects.
 
-use std::sync::Arc;
-
 use serde_json::{Value, json};
-use skep_client::{Client, filter_term};
+use skep_client::filter_term;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{EndpointSpec, PortMode, RemoveNetwork, RemoveService, ReplaceTask, Service};
-use skep_proto::{Code, Error, Result};
+use skep_proto::v1::{EndpointSpec, PortMode, RemoveNetwork, ReplaceTask};
+use skep_proto::{Code, Result};
 
 use super::super::claims::CLAIM;
-use super::super::convert::manifest_for_workload;
 use super::super::request::{ApiRequest, RequestTarget, check_option_values};
-use super::super::response::{ApiResult, json_response, to_object_api_error};
+use super::super::response::{ApiResult, add_warnings, json_response, to_object_api_error};
 use super::super::router::Router;
-use super::super::workload::Workload;
-use super::super::{names, quota, state, stored};
+use super::super::stored::{self, StoredObject};
+use super::super::{names, quota};
 use super::draft::is_version_outdated;
-use super::{
-    BackingObject, ExistingObject, claim, find_existing_object, managed_object_error, related,
-    workload,
-};
+use super::{BackingObject, ExistingObject, Writer, find_existing_object, managed_object_error};
 use crate::failure::StatusError;
 use crate::{str_at, strict};
 
@@ -29,7 +23,6 @@ pub(super) async fn handle_delete(
     router: &Router,
     call: &ApiRequest,
     target: &RequestTarget,
-    warnings: &mut Vec<String>,
 ) -> ApiResult {
     let options = call.body_object()?;
     if !options.is_null() {
@@ -55,53 +48,44 @@ pub(super) async fn handle_delete(
     let known = ["Foreground", "Background", "Orphan"];
     check_option_values("propagationPolicy", given, &known)?;
     let is_dry_run = call.is_dry_run_in_query_or_body(&options)?;
-    let fail = |error: Error| to_object_api_error(error, target);
-    let client = router.client();
-    match (target.kind.kind, &now.source) {
-        _ if is_dry_run => {}
+    let (client, mut warnings) = (router.client(), Vec::new());
+    let mut writer = Writer {
+        client,
+        target,
+        is_dry_run,
+        warnings: &mut warnings,
+    };
+    let deleted = match (target.kind.kind, &now.source) {
+        _ if is_dry_run => Ok(()),
         ("Namespace", _) if target.name == names::DEFAULT => {
             let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
             return Err(StatusError::new(403, "Forbidden", message));
         }
-        ("Namespace", _) => {
-            let deleted = Box::pin(delete_namespace(client, &target.name, warnings));
-            deleted.await.map_err(fail)?;
-        }
+        ("Namespace", _) => Box::pin(writer.delete_namespace(&target.name)).await,
         (CLAIM, source) => {
-            let (space, name) = (&target.space, &target.name);
-            let deleted = Box::pin(claim::delete_claim(client, space, name, warnings));
-            deleted.await.map_err(fail)?;
             if matches!(source, BackingObject::Derived) {
                 // Its StatefulSet may bring it back with the same uid, and clients would keep waiting.
                 uid = "";
             }
+            Box::pin(writer.delete_claim()).await
         }
-        (_, BackingObject::Service(service)) => {
-            let workload = Workload::from_service(service);
-            let removal = Box::pin(remove_service(client, service));
-            let removed = Box::pin(claim::remove_workload(client, &workload, removal, warnings));
-            removed.await.map_err(fail)?;
-        }
-        (_, BackingObject::Stored(object)) => {
-            let old = Some(&object.record.object);
-            related::update_affected_services(client, &target.space, old, None, false, warnings)
-                .await
-                .map_err(fail)?;
-            stored::remove_object(client, object).await.map_err(fail)?;
-        }
-        ("Service", BackingObject::Derived) => {
-            unpublish_ports(client, target).await.map_err(fail)?
-        }
+        (_, BackingObject::Service(service)) => Box::pin(writer.remove_workload(service)).await,
+        (_, BackingObject::Stored(object)) => writer.remove_related_object(object).await,
+        ("Service", BackingObject::Derived) => writer.unpublish_ports().await,
         ("Pod", BackingObject::Derived) => {
-            warnings.extend(grace_period_warning(&options));
+            writer.warnings.extend(grace_period_warning(&options));
             let task = uid.to_owned();
             let verb = Verb::ReplaceTask(ReplaceTask { task });
-            client.write(verb).await.map_err(fail)?;
+            client.write(verb).await.map(drop)
         }
         // Kubernetes makes it again at once, with another uid: clients wait until this one is gone.
-        ("ServiceAccount", BackingObject::Derived) => uid = "",
+        ("ServiceAccount", BackingObject::Derived) => {
+            uid = "";
+            Ok(())
+        }
         _ => return Err(managed_object_error(target)),
-    }
+    };
+    deleted.map_err(|error| to_object_api_error(error, target))?;
     let status = json!({
         "kind": "Status",
         "apiVersion": "v1",
@@ -114,7 +98,7 @@ pub(super) async fn handle_delete(
             "uid": uid,
         },
     });
-    Ok(json_response(200, &status))
+    Ok(add_warnings(json_response(200, &status), &warnings))
 }
 
 /// Refuses to delete an object that is not the one that the client has seen.
@@ -154,66 +138,58 @@ fn grace_period_warning(options: &Value) -> Option<String> {
     ))
 }
 
-async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
-    let workload = Workload::from_service(service);
-    let verb = RemoveService {
-        service: service.id().to_owned(),
-    };
-    client.write(Verb::RemoveService(verb)).await?;
-    workload::remove_unused_files(client, workload.space, &manifest_for_workload(&workload)).await;
-    Ok(())
-}
-
-/// Withdraws the published ports that are shown as a Service.
-async fn unpublish_ports(client: &Arc<Client>, target: &RequestTarget) -> Result<()> {
-    let name = names::service_name(&target.space, &target.name);
-    let service = client.service(&name).await?;
-    let mut spec = service.spec.clone().unwrap_or_default();
-    if let Some(EndpointSpec { ports, .. }) = &mut spec.endpoint {
-        ports.retain(|port| port.mode() != PortMode::Ingress);
+impl Writer<'_> {
+    /// Removes a stored object, after its effect on the services.
+    async fn remove_related_object(&mut self, object: &StoredObject) -> Result<()> {
+        let old = Some(&object.record.object);
+        self.update_affected_services(old, None).await?;
+        stored::remove_object(self.client, object).await
     }
-    workload::apply_service_spec(client, spec, Some(&service), false, &mut Vec::new()).await?;
-    Ok(())
-}
 
-/// Removes a namespace with everything in it.
-async fn delete_namespace(
-    client: &Arc<Client>,
-    space: &str,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let workloads = async {
-        for service in state::list_services(client, space).await? {
-            remove_service(client, &service).await?;
+    /// Withdraws the published ports that are shown as a Service.
+    async fn unpublish_ports(&mut self) -> Result<()> {
+        let name = names::service_name(&self.target.space, &self.target.name);
+        let service = self.client.service(&name).await?;
+        let mut spec = service.spec.clone().unwrap_or_default();
+        if let Some(EndpointSpec { ports, .. }) = &mut spec.endpoint {
+            ports.retain(|port| port.mode() != PortMode::Ingress);
         }
+        self.apply_service_spec(spec, Some(&service)).await?;
+        // These are about the workload, and not about its Service.
+        self.warnings.clear();
         Ok(())
-    };
-    claim::delete_namespace_claims(client, space, Box::pin(workloads), warnings).await?;
-    let mut objects = stored::list_objects(client, None, Some(space)).await?;
-    objects.extend(stored::get_object(client, "Namespace", "", space).await?);
-    for object in objects {
-        let old = &object.record.object;
-        if str_at(old, "/kind") == quota::KIND {
-            let old = Some(old);
-            let synced = Box::pin(quota::sync_quota_to_grant(client, space, old, None, false));
-            match synced.await {
-                // A deployer does not get rid of its quota this way.
-                Err(error) if error.code() == Code::Permission => continue,
+    }
+
+    /// Removes a namespace with everything in it.
+    async fn delete_namespace(&mut self, space: &str) -> Result<()> {
+        let client = self.client;
+        self.delete_namespace_claims(space).await?;
+        let mut objects = stored::list_objects(client, None, Some(space)).await?;
+        objects.extend(stored::get_object(client, "Namespace", "", space).await?);
+        for object in objects {
+            let old = &object.record.object;
+            if str_at(old, "/kind") == quota::KIND {
+                let old = Some(old);
+                let synced = Box::pin(quota::sync_quota_to_grant(client, space, old, None, false));
+                match synced.await {
+                    // A deployer does not get rid of its quota this way.
+                    Err(error) if error.code() == Code::Permission => continue,
+                    done => drop(done?),
+                }
+            }
+            stored::remove_object(client, &object).await?;
+        }
+        let of_stack = filter_term("label", &format!("{STACK_LABEL}={space}"));
+        for network in client.networks(vec![of_stack]).await? {
+            let verb = RemoveNetwork {
+                network: network.id().to_owned(),
+            };
+            match client.write(Verb::RemoveNetwork(verb)).await {
+                // Removed at the same time, or used by a service of another stack.
+                Err(error) if [Code::NotFound, Code::Precondition].contains(&error.code()) => {}
                 done => drop(done?),
             }
         }
-        stored::remove_object(client, &object).await?;
+        Ok(())
     }
-    let of_stack = filter_term("label", &format!("{STACK_LABEL}={space}"));
-    for network in client.networks(vec![of_stack]).await? {
-        let verb = RemoveNetwork {
-            network: network.id().to_owned(),
-        };
-        match client.write(Verb::RemoveNetwork(verb)).await {
-            // Removed at the same time, or used by a service of another stack.
-            Err(error) if [Code::NotFound, Code::Precondition].contains(&error.code()) => {}
-            done => drop(done?),
-        }
-    }
-    Ok(())
 }

@@ -14,8 +14,11 @@ mod related;
 mod scale;
 mod workload;
 
+use std::sync::Arc;
+
 use hyper::Method;
 use serde_json::{Value, json};
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service};
 
@@ -65,6 +68,14 @@ enum WriteResult {
     Written,
 }
 
+/// Carries out the change of one object as writes to the managers, and collects its warnings.
+struct Writer<'a> {
+    client: &'a Arc<Client>,
+    target: &'a RequestTarget,
+    is_dry_run: bool,
+    warnings: &'a mut Vec<String>,
+}
+
 /// Answers a request that changes something.
 pub(super) async fn handle_write(
     router: &Router,
@@ -91,7 +102,7 @@ pub(super) async fn handle_write(
         return Err(StatusError::method_not_allowed(&message));
     }
     let mut warnings = Vec::new();
-    let answer = match verb {
+    let (status, changed) = match verb {
         "create" => {
             let object = call.body_object()?;
             target.name = draft::given_or_generated_name(&object);
@@ -101,26 +112,21 @@ pub(super) async fn handle_write(
             }
             check_namespace(router, &target).await?;
             let changed = store_object(router, &draft, None, &mut warnings).await?;
-            let object = object_after_write(router, call, &target, changed).await?;
-            json_response(201, &object)
+            (201, changed)
         }
         "update" => {
             let now = find_existing_object(router, &target).await?;
             let now = now.ok_or_else(|| target.not_found_error())?;
-            let draft = ValidatedObject::new(
-                call,
-                &target,
-                call.body_object()?,
-                Some(&now),
-                &mut warnings,
-            )?;
+            let object = call.body_object()?;
+            let draft = ValidatedObject::new(call, &target, object, Some(&now), &mut warnings)?;
             let changed = store_object(router, &draft, Some(&now), &mut warnings).await?;
-            let object = object_after_write(router, call, &target, changed).await?;
-            json_response(200, &object)
+            (200, changed)
         }
-        "patch" => handle_patch(router, call, &target, &mut warnings).await?,
-        _ => Box::pin(delete::handle_delete(router, call, &target, &mut warnings)).await?,
+        "patch" => patch_object(router, call, &target, &mut warnings).await?,
+        _ => return Box::pin(delete::handle_delete(router, call, &target)).await,
     };
+    let object = object_after_write(router, call, &target, changed).await?;
+    let answer = json_response(status, &object);
     Ok(response::add_warnings(answer, &warnings))
 }
 
@@ -205,31 +211,39 @@ async fn store_object(
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, StatusError> {
-    let fail = |error| to_object_api_error(error, &draft.target);
-    let client = router.client();
-    match (draft.target.kind.kind, now.map(|now| &now.source)) {
+    let (target, mut record) = (&draft.target, draft.record.clone());
+    let mut writer = Writer {
+        client: router.client(),
+        target,
+        is_dry_run: draft.is_dry_run,
+        warnings,
+    };
+    let stored = match (target.kind.kind, now.map(|now| &now.source)) {
         ("Node", Some(BackingObject::Node(node))) => {
-            let stored = Box::pin(node::store_node(client, draft, node, warnings));
-            stored.await.map_err(fail)
+            Box::pin(writer.store_node(&record.object, node)).await
         }
         (kind, source) if KINDS.contains(&kind) => {
             let service = match source {
                 None => None,
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
-                Some(_) => return Err(managed_object_error(&draft.target)),
+                Some(_) => return Err(managed_object_error(target)),
             };
             workload::validate_workload(draft)?;
-            let stored = Box::pin(workload::store_workload(client, draft, service, warnings));
-            stored.await.map_err(fail)
+            Box::pin(writer.store_workload(record, service)).await
         }
         (_, source) => {
             let kept = match source {
                 Some(BackingObject::Stored(kept)) => Some(kept.as_ref()),
                 _ => None,
             };
-            Box::pin(related::store_related_object(router, draft, kept, warnings)).await
+            related::validate_and_normalize(target, &mut record.object)?;
+            if let Some(kept) = kept {
+                related::check_immutable(target, &kept.record.object, &record.object)?;
+            }
+            Box::pin(writer.store_related_object(record, kept)).await
         }
-    }
+    };
+    stored.map_err(|error| to_object_api_error(error, target))
 }
 
 fn managed_object_error(target: &RequestTarget) -> StatusError {
@@ -265,12 +279,13 @@ async fn object_after_write(
     Ok(object)
 }
 
-async fn handle_patch(
+/// Patches an object, or creates it by an apply. Returns the HTTP status with the result.
+async fn patch_object(
     router: &Router,
     call: &ApiRequest,
     target: &RequestTarget,
     warnings: &mut Vec<String>,
-) -> ApiResult {
+) -> Result<(u16, WriteResult), StatusError> {
     let change = call.body_object()?;
     let is_apply = call.media_type() == "application/apply-patch+yaml";
     let mut attempt = 1;
@@ -296,9 +311,7 @@ async fn handle_patch(
             Err(error) => return Err(error),
             Ok(changed) => {
                 warnings.append(&mut pending);
-                let status = if now.is_some() { 200 } else { 201 };
-                let object = object_after_write(router, call, target, changed).await?;
-                return Ok(json_response(status, &object));
+                return Ok((if now.is_some() { 200 } else { 201 }, changed));
             }
         }
     }

@@ -2,15 +2,12 @@
 //! concern are changed, then the object is stored. If that is interrupted, writing it again completes
 //! it.
 
-use std::sync::Arc;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
-use skep_client::Client;
+use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, Service};
-use skep_proto::{Error, Result};
 
 use super::super::claims::{CLAIM, mounts};
 use super::super::convert::{
@@ -18,12 +15,10 @@ use super::super::convert::{
 };
 use super::super::merge::merge_specs;
 use super::super::request::RequestTarget;
-use super::super::response::to_object_api_error;
-use super::super::router::Router;
-use super::super::stored::{self, RELATED_KINDS, StoredObject};
+use super::super::stored::{self, ObjectRecord, RELATED_KINDS, StoredObject};
 use super::super::workload::Workload;
 use super::super::{quota, state};
-use super::{ValidatedObject, WriteResult, claim, workload};
+use super::{WriteResult, Writer, workload};
 use crate::failure::StatusError;
 use crate::json::items_at;
 use crate::str_at;
@@ -82,60 +77,131 @@ pub(super) fn collect_conversion_warnings(
         .collect()
 }
 
-/// Stores an object over the present one `now`.
-pub(super) async fn store_related_object(
-    router: &Router,
-    draft: &ValidatedObject,
-    now: Option<&StoredObject>,
-    warnings: &mut Vec<String>,
-) -> Result<WriteResult, StatusError> {
-    let fail = |error: Error| to_object_api_error(error, &draft.target);
-    let client = router.client();
-    let mut record = draft.record.clone();
-    validate_and_normalize(&draft.target, &mut record.object)?;
-    if let Some(now) = now {
-        check_immutable(&draft.target, &now.record.object, &record.object)?;
+impl Writer<'_> {
+    /// Stores an object that passed [`validate_and_normalize`] over the present one `now`.
+    pub(super) async fn store_related_object(
+        &mut self,
+        mut record: ObjectRecord,
+        now: Option<&StoredObject>,
+    ) -> Result<WriteResult> {
+        let (kind, name) = (self.target.kind.kind, &self.target.name);
+        let old = now.map(|now| &now.record.object);
+        let kept = |pointer: &str| old.and_then(|old| old.pointer(pointer)).cloned();
+        let created = kept("/metadata/creationTimestamp").unwrap_or_else(|| {
+            let now = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second());
+            json!(now.unwrap_or_default().to_string())
+        });
+        let uid = kept("/metadata/uid").unwrap_or_else(|| json!(format_uuid(rand::random())));
+        let identity = json!({"metadata": {"uid": uid, "creationTimestamp": created}});
+        crate::patch::json_merge_patch(&mut record.object, &identity);
+        let known = old.and_then(unsupported_feature_warning);
+        if let Some(text) =
+            unsupported_feature_warning(&record.object).filter(|text| known != Some(*text))
+        {
+            let text = format!("{kind} {name} is stored, but {text}");
+            self.warnings.push(text);
+        }
+        let new = Some(&record.object);
+        self.update_affected_services(old, new).await?;
+        let is_new_claim = kind == CLAIM && now.is_none();
+        if is_new_claim {
+            self.create_claim(&mut record).await?;
+        } else if let Some(now) = now {
+            record.volumes.clone_from(&now.record.volumes);
+        }
+        if self.is_dry_run {
+            let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
+            return Ok(WriteResult::Stored(StoredObject { meta, record }.into()));
+        }
+        if !is_new_claim {
+            stored::save_object(self.client, &record, now).await?;
+        }
+        Ok(WriteResult::Written)
     }
-    let old = now.map(|now| &now.record.object);
-    let kept = |pointer: &str| old.and_then(|old| old.pointer(pointer)).cloned();
-    let created = kept("/metadata/creationTimestamp").unwrap_or_else(|| {
-        let now = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second());
-        json!(now.unwrap_or_default().to_string())
-    });
-    let uid = kept("/metadata/uid").unwrap_or_else(|| json!(format_uuid(rand::random())));
-    let identity = json!({"metadata": {"uid": uid, "creationTimestamp": created}});
-    crate::patch::json_merge_patch(&mut record.object, &identity);
-    let known = old.and_then(unsupported_feature_warning);
-    if let Some(text) =
-        unsupported_feature_warning(&record.object).filter(|text| known != Some(*text))
-    {
-        let kind = draft.target.kind.kind;
-        warnings.push(format!(
-            "{kind} {} is stored, but {text}",
-            draft.target.name
-        ));
+
+    /// Changes the services that an object concerns when it goes from `old` to `new`; `None`: it does
+    /// not exist.
+    pub(super) async fn update_affected_services(
+        &mut self,
+        old: Option<&Value>,
+        new: Option<&Value>,
+    ) -> Result<()> {
+        let (client, space) = (self.client, self.target.space.as_str());
+        let field = |pointer| old.or(new).map_or("", |object| str_at(object, pointer));
+        let (kind, name) = (field("/kind"), field("/metadata/name"));
+        if kind == quota::KIND {
+            let synced = quota::sync_quota_to_grant(client, space, old, new, self.is_dry_run);
+            self.warnings.extend(Box::pin(synced).await?);
+        }
+        if !RELATED_KINDS.contains(&kind) {
+            return Ok(());
+        }
+        // In a large namespace, the conversions are what takes time.
+        let services = state::list_services(client, space).await?.into_iter();
+        let services = services.filter_map(|service| {
+            let own = manifest_for_workload(&Workload::from_service(&service));
+            let mut versions = old.into_iter().chain(new);
+            let is_concerned = {
+                let own = RelatedObjectMatcher::new(&own);
+                versions.any(|object| own.is_affected_by(object))
+            };
+            is_concerned.then_some((service, own))
+        });
+        let services: Vec<(Service, Value)> = services.collect();
+        if services.is_empty() {
+            return Ok(());
+        }
+        let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
+        let mut others = stored::related_objects(client, space, &workloads).await?;
+        others.retain(|object| {
+            (str_at(object, "/kind"), str_at(object, "/metadata/name")) != (kind, name)
+        });
+        let with =
+            |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
+        let (before, after) = (with(old), with(new));
+        for (mut service, own) in services {
+            // What cannot be converted was not made through this API, and is not changed by it.
+            let (Ok(before), Ok(after)) = (
+                convert_workload(space, &own, &before),
+                convert_workload(space, &own, &after),
+            ) else {
+                continue;
+            };
+            if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
+                let known = old
+                    .map(|old| before.warnings_for_object(old))
+                    .unwrap_or_default();
+                for remark in after.warnings_for_object(new) {
+                    if !known.contains(&remark) && !self.warnings.contains(&remark) {
+                        self.warnings.push(remark);
+                    }
+                }
+            }
+            let files = before.files.iter().map(|file| &file.spec);
+            let has_same_files = files.eq(after.files.iter().map(|file| &file.spec));
+            if before.spec == after.spec && has_same_files {
+                continue;
+            }
+            let mut present = service.spec.clone().unwrap_or_default();
+            if !self.is_dry_run
+                && workload::create_dependencies(client, &before, &after, &mut present).await?
+            {
+                // It follows its files, and so has a new version.
+                service = client.service(service.id()).await?;
+            }
+            let now = service.spec.clone().unwrap_or_default();
+            let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
+            if !self.is_dry_run {
+                workload::migrate_legacy_file_names(&mut spec, &after.spec);
+            }
+            mounts::keep_current_volumes(&mut spec, &own, &service);
+            workload::keep_autoscaled_replicas(&mut spec, &after, &service);
+            if spec != now {
+                self.apply_service_spec(spec, Some(&service)).await?;
+            }
+        }
+        Ok(())
     }
-    let (space, new) = (&draft.target.space, Some(&record.object));
-    let updated =
-        update_affected_services(client, space, old, new, draft.is_dry_run, warnings).await;
-    updated.map_err(fail)?;
-    let is_new_claim = draft.target.kind.kind == CLAIM && now.is_none();
-    if is_new_claim {
-        let created = claim::create_claim(client, draft, &mut record, warnings).await;
-        created.map_err(fail)?;
-    } else if let Some(now) = now {
-        record.volumes.clone_from(&now.record.volumes);
-    }
-    if draft.is_dry_run {
-        let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
-        return Ok(WriteResult::Stored(StoredObject { meta, record }.into()));
-    }
-    if !is_new_claim {
-        stored::save_object(client, &record, now)
-            .await
-            .map_err(fail)?;
-    }
-    Ok(WriteResult::Written)
 }
 
 /// Formats a random number as a UUID of version 4.
@@ -147,7 +213,10 @@ fn format_uuid(random: u128) -> String {
 }
 
 /// Checks an object, and brings it into its stored form.
-fn validate_and_normalize(target: &RequestTarget, object: &mut Value) -> Result<(), StatusError> {
+pub(super) fn validate_and_normalize(
+    target: &RequestTarget,
+    object: &mut Value,
+) -> Result<(), StatusError> {
     let kind = target.kind.kind;
     let Value::Object(fields) = object else {
         return Ok(());
@@ -182,7 +251,11 @@ fn validate_and_normalize(target: &RequestTarget, object: &mut Value) -> Result<
 }
 
 /// Refuses to change a ConfigMap or Secret whose author has ruled it out.
-fn check_immutable(target: &RequestTarget, old: &Value, new: &Value) -> Result<(), StatusError> {
+pub(super) fn check_immutable(
+    target: &RequestTarget,
+    old: &Value,
+    new: &Value,
+) -> Result<(), StatusError> {
     let is_fixed = old.get("immutable") == Some(&json!(true));
     let mut fields = ["immutable", "data", "binaryData"].into_iter();
     match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
@@ -192,96 +265,6 @@ fn check_immutable(target: &RequestTarget, old: &Value, new: &Value) -> Result<(
             Err(target.invalid_field_error(field, why))
         }
     }
-}
-
-/// Changes the services that an object concerns when it goes from `old` to `new`; `None`: it does
-/// not exist.
-pub(super) async fn update_affected_services(
-    client: &Arc<Client>,
-    space: &str,
-    old: Option<&Value>,
-    new: Option<&Value>,
-    is_dry_run: bool,
-    warnings: &mut Vec<String>,
-) -> Result<()> {
-    let field = |pointer| old.or(new).map_or("", |object| str_at(object, pointer));
-    let (kind, name) = (field("/kind"), field("/metadata/name"));
-    if kind == quota::KIND {
-        warnings.extend(
-            Box::pin(quota::sync_quota_to_grant(
-                client, space, old, new, is_dry_run,
-            ))
-            .await?,
-        );
-    }
-    if !RELATED_KINDS.contains(&kind) {
-        return Ok(());
-    }
-    // In a large namespace, the conversions are what takes time.
-    let services = state::list_services(client, space).await?.into_iter();
-    let services = services.filter_map(|service| {
-        let own = manifest_for_workload(&Workload::from_service(&service));
-        let mut versions = old.into_iter().chain(new);
-        let is_concerned = {
-            let own = RelatedObjectMatcher::new(&own);
-            versions.any(|object| own.is_affected_by(object))
-        };
-        is_concerned.then_some((service, own))
-    });
-    let services: Vec<(Service, Value)> = services.collect();
-    if services.is_empty() {
-        return Ok(());
-    }
-    let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
-    let mut others = stored::related_objects(client, space, &workloads).await?;
-    others.retain(|object| {
-        (str_at(object, "/kind"), str_at(object, "/metadata/name")) != (kind, name)
-    });
-    let with = |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
-    let (before, after) = (with(old), with(new));
-    for (mut service, own) in services {
-        // What cannot be converted was not made through this API, and is not changed by it.
-        let (Ok(before), Ok(after)) = (
-            convert_workload(space, &own, &before),
-            convert_workload(space, &own, &after),
-        ) else {
-            continue;
-        };
-        if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
-            let known = old
-                .map(|old| before.warnings_for_object(old))
-                .unwrap_or_default();
-            for remark in after.warnings_for_object(new) {
-                if !known.contains(&remark) && !warnings.contains(&remark) {
-                    warnings.push(remark);
-                }
-            }
-        }
-        let files = before.files.iter().map(|file| &file.spec);
-        let has_same_files = files.eq(after.files.iter().map(|file| &file.spec));
-        if before.spec == after.spec && has_same_files {
-            continue;
-        }
-        let mut present = service.spec.clone().unwrap_or_default();
-        if !is_dry_run
-            && workload::create_dependencies(client, &before, &after, &mut present).await?
-        {
-            // It follows its files, and so has a new version.
-            service = client.service(service.id()).await?;
-        }
-        let now = service.spec.clone().unwrap_or_default();
-        let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
-        if !is_dry_run {
-            workload::migrate_legacy_file_names(&mut spec, &after.spec);
-        }
-        mounts::keep_current_volumes(&mut spec, &own, &service);
-        workload::keep_autoscaled_replicas(&mut spec, &after, &service);
-        if spec != now {
-            workload::apply_service_spec(client, spec, Some(&service), is_dry_run, warnings)
-                .await?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

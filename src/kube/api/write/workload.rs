@@ -13,8 +13,9 @@ use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, NetworkSpec, RemoveFile, ResolveImageRequest,
-    Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
+    CreateFile, CreateNetwork, CreateService, NetworkSpec, RemoveFile, RemoveService,
+    ResolveImageRequest, Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind,
+    object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -22,10 +23,10 @@ use super::super::convert::{ConvertedWorkload, convert_workload, manifest_for_wo
 use super::super::history::History;
 use super::super::merge::merge_specs;
 use super::super::response::to_object_api_error;
-use super::super::stored;
+use super::super::stored::{self, ObjectRecord};
 use super::super::workload::{Workload, get_pod_template, is_paused};
 use super::related::collect_conversion_warnings;
-use super::{ValidatedObject, WriteResult, claim, pause, pull};
+use super::{ValidatedObject, WriteResult, Writer, pause, pull};
 use crate::failure::StatusError;
 use crate::json::{items_at, value_at};
 use crate::selector::LabelSelector;
@@ -75,77 +76,163 @@ fn check_required_fields(draft: &ValidatedObject) -> Result<(), StatusError> {
     Ok(())
 }
 
-/// Creates the service of a workload that passed [`validate_workload`], or changes the present one `now`.
-pub(super) async fn store_workload(
-    client: &Arc<Client>,
-    draft: &ValidatedObject,
-    now: Option<&Service>,
-    warnings: &mut Vec<String>,
-) -> Result<WriteResult> {
-    let space = draft.target.space.as_str();
-    let mut record = draft.record.clone();
-    pause::defer_template_change(&mut record, now, warnings);
-    let object = &record.object;
-    let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
-    let versions: Vec<&Value> = old.iter().chain([object]).collect();
-    let related = stored::related_objects(client, space, &versions).await?;
-    let after = convert_workload(space, object, &related)?;
-    // An object that cannot be converted any more is replaced as a whole.
-    let before = old
-        .as_ref()
-        .map(|old| convert_workload(space, old, &related));
-    let before = before.and_then(Result::ok).unwrap_or_default();
-    let known = old.map(|old| collect_conversion_warnings(&before, &old, &related));
-    let known: BTreeSet<String> = known.into_iter().flatten().collect();
-    let remarks = collect_conversion_warnings(&after, object, &related).into_iter();
-    warnings.extend(remarks.filter(|remark| !known.contains(remark)));
-    let like = match now {
-        Some(_) => None,
-        None => parent_cron_job(client, space, object).await?,
-    };
-    let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
-        (Some(now), _) => merge_specs(now, &before.spec, &after.spec)?,
-        (None, Some(like)) => spec_from_cron_job(client, like, &after).await?,
-        (None, None) => after.spec.clone(),
-    };
-    let mounted = claim::bind_mounts(client, draft, object, &mut spec, now.or(like.as_ref())).await;
-    warnings.extend(mounted?);
-    let mut again = Vec::new();
-    if let Some(now) = now {
-        keep_autoscaled_replicas(&mut spec, &after, now);
-        let pointer = "/metadata/annotations";
-        let annotations = |object: &Value| get_pod_template(object).pointer(pointer).cloned();
-        if annotations(object) != annotations(&Workload::from_service(now).record.object) {
-            // Annotations of a template have no effect here but to restart its tasks.
-            spec.task.get_or_insert_default().force_update += 1;
-            again = pull::containers_with_pull_always(get_pod_template(object));
+impl Writer<'_> {
+    /// Creates the service of a workload that passed [`validate_workload`], or changes the present one `now`.
+    pub(super) async fn store_workload(
+        &mut self,
+        mut record: ObjectRecord,
+        now: Option<&Service>,
+    ) -> Result<WriteResult> {
+        let (client, space) = (self.client, self.target.space.as_str());
+        pause::defer_template_change(&mut record, now, self.warnings);
+        let object = &record.object;
+        let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
+        let versions: Vec<&Value> = old.iter().chain([object]).collect();
+        let related = stored::related_objects(client, space, &versions).await?;
+        let after = convert_workload(space, object, &related)?;
+        // An object that cannot be converted any more is replaced as a whole.
+        let before = old
+            .as_ref()
+            .map(|old| convert_workload(space, old, &related));
+        let before = before.and_then(Result::ok).unwrap_or_default();
+        let known = old.map(|old| collect_conversion_warnings(&before, &old, &related));
+        let known: BTreeSet<String> = known.into_iter().flatten().collect();
+        let remarks = collect_conversion_warnings(&after, object, &related).into_iter();
+        let remarks = remarks.filter(|remark| !known.contains(remark));
+        self.warnings.extend(remarks);
+        let like = match now {
+            Some(_) => None,
+            None => parent_cron_job(client, space, object).await?,
+        };
+        let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
+            (Some(now), _) => merge_specs(now, &before.spec, &after.spec)?,
+            (None, Some(like)) => spec_from_cron_job(client, like, &after).await?,
+            (None, None) => after.spec.clone(),
+        };
+        let previous = now.or(like.as_ref());
+        self.bind_mounts(object, &mut spec, previous).await?;
+        let mut again = Vec::new();
+        if let Some(now) = now {
+            keep_autoscaled_replicas(&mut spec, &after, now);
+            let pointer = "/metadata/annotations";
+            let annotations = |object: &Value| get_pod_template(object).pointer(pointer).cloned();
+            if annotations(object) != annotations(&Workload::from_service(now).record.object) {
+                // Annotations of a template have no effect here but to restart its tasks.
+                spec.task.get_or_insert_default().force_update += 1;
+                again = pull::containers_with_pull_always(get_pod_template(object));
+            }
+        }
+        if let Some(now) = now.filter(|_| KINDS_WITH_REVISIONS.contains(&self.target.kind.kind)) {
+            record.history = History::for_update(now, object);
+        }
+        label_form::set_workload(&mut spec, record.serialize());
+        let renamed = containers_with_new_image(&before.spec, &after.spec);
+        again.retain(|name| !renamed.contains(name));
+        for (names, is_forced) in [(renamed, false), (again, true)] {
+            for name in names {
+                let warning = pin_image(client, &mut spec, &name, now, is_forced).await;
+                self.warnings.extend(warning);
+            }
+        }
+        let mut now = now.cloned();
+        if !self.is_dry_run
+            && create_dependencies(client, &before, &after, &mut spec).await?
+            && let Some(now) = &mut now
+        {
+            // The service follows its files, and so has a new version.
+            *now = client.service(now.id()).await?;
+        }
+        let done = self.apply_service_spec(spec, now.as_ref()).await?;
+        if let (Some(now), true, false) = (&now, is_paused(object), self.is_dry_run) {
+            // The write let a paused rollout go on.
+            pause::pause_rollout(client, now).await?;
+        }
+        Ok(done)
+    }
+
+    /// Writes the spec, or asks for its effect in a dry run.
+    pub(super) async fn apply_service_spec(
+        &mut self,
+        mut spec: ServiceSpec,
+        now: Option<&Service>,
+    ) -> Result<WriteResult> {
+        match self.write_service(spec.clone(), now).await {
+            // Some managers have an earlier version.
+            Err(error)
+                if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
+            {
+                let containers = spec.task.iter_mut().flat_map(TaskSpec::containers_mut);
+                for mount in containers.flat_map(|container| &mut container.mounts) {
+                    mount.set_volume_kind(VolumeKind::Unspecified);
+                }
+                self.warnings.push(format!(
+                    "cannot pin pods to the node that holds their claim: {}; apply the \
+                     workload again after the upgrade",
+                    error.message
+                ));
+                self.write_service(spec, now).await
+            }
+            done => done,
         }
     }
-    if let Some(now) = now.filter(|_| KINDS_WITH_REVISIONS.contains(&draft.target.kind.kind)) {
-        record.history = History::for_update(now, object);
+
+    async fn write_service(
+        &mut self,
+        spec: ServiceSpec,
+        now: Option<&Service>,
+    ) -> Result<WriteResult> {
+        let verb = match now {
+            None => Verb::CreateService(CreateService { spec: Some(spec) }),
+            Some(now) => Verb::UpdateService(UpdateService {
+                service: now.id().to_owned(),
+                version: now.meta().version,
+                spec: Some(spec),
+                ..UpdateService::default()
+            }),
+        };
+        let (client, is_dry_run) = (self.client.clone(), self.is_dry_run);
+        // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
+        let done = tokio::spawn(async move {
+            if is_dry_run {
+                let plan = client.dry_run_write(verb).await?;
+                let after = plan
+                    .after
+                    .ok_or_else(|| Error::internal("the dry-run plan contains no service"))?;
+                return Ok((WriteResult::Service(after.into()), plan.warnings));
+            }
+            let done = client.write(verb).await?;
+            Ok((WriteResult::Written, done.warnings))
+        });
+        let done: Result<_> = done
+            .await
+            .map_err(|e| Error::internal(format!("the write was interrupted: {e}")))?;
+        let (changed, new) = done?;
+        let translate =
+            |text: &String| skep_client::terms::Terminology::Kube.translate_warning("", text);
+        self.warnings.extend(new.iter().map(translate));
+        Ok(changed)
     }
-    label_form::set_workload(&mut spec, record.serialize());
-    let renamed = containers_with_new_image(&before.spec, &after.spec);
-    again.retain(|name| !renamed.contains(name));
-    for (names, is_forced) in [(renamed, false), (again, true)] {
-        for name in names {
-            warnings.extend(pin_image(client, &mut spec, &name, now, is_forced).await);
+
+    /// Removes the service of a workload, and its files. Those that others use stay.
+    pub(super) async fn remove_service(&self, workload: &Workload<'_>) -> Result<()> {
+        let (client, space) = (self.client, workload.space);
+        let service = workload.service.id().to_owned();
+        let verb = RemoveService { service };
+        client.write(Verb::RemoveService(verb)).await?;
+        let object = &manifest_for_workload(workload);
+        let related = stored::related_objects(client, space, &[object]).await;
+        let converted = convert_workload(space, object, &related.unwrap_or_default());
+        for file in converted.unwrap_or_default().files {
+            let verb = RemoveFile {
+                kind: file.kind.into(),
+                reference: file.spec.name,
+            };
+            if let Err(error) = client.write(Verb::RemoveFile(verb)).await {
+                tracing::debug!(%error, "cannot remove a secret or config of a deleted workload");
+            }
         }
+        Ok(())
     }
-    let mut now = now.cloned();
-    if !draft.is_dry_run
-        && create_dependencies(client, &before, &after, &mut spec).await?
-        && let Some(now) = &mut now
-    {
-        // The service follows its files, and so has a new version.
-        *now = client.service(now.id()).await?;
-    }
-    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry_run, warnings).await?;
-    if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry_run) {
-        // The write let a paused rollout go on.
-        pause::pause_rollout(client, now).await?;
-    }
-    Ok(done)
 }
 
 /// Returns the service of the CronJob that a new Job is a run of (`create job --from`).
@@ -191,73 +278,6 @@ pub(super) fn keep_autoscaled_replicas(
     {
         spec.mode.clone_from(&now.mode);
     }
-}
-
-/// Writes the spec, or asks for its effect in a dry run.
-pub(super) async fn apply_service_spec(
-    client: &Arc<Client>,
-    mut spec: ServiceSpec,
-    now: Option<&Service>,
-    is_dry_run: bool,
-    warnings: &mut Vec<String>,
-) -> Result<WriteResult> {
-    match write_service(client, spec.clone(), now, is_dry_run, warnings).await {
-        // Some managers have an earlier version.
-        Err(error)
-            if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
-        {
-            let containers = spec.task.iter_mut().flat_map(TaskSpec::containers_mut);
-            for mount in containers.flat_map(|container| &mut container.mounts) {
-                mount.set_volume_kind(VolumeKind::Unspecified);
-            }
-            warnings.push(format!(
-                "cannot pin pods to the node that holds their claim: {}; apply the workload again \
-                 after the upgrade",
-                error.message
-            ));
-            write_service(client, spec, now, is_dry_run, warnings).await
-        }
-        done => done,
-    }
-}
-
-async fn write_service(
-    client: &Arc<Client>,
-    spec: ServiceSpec,
-    now: Option<&Service>,
-    is_dry_run: bool,
-    warnings: &mut Vec<String>,
-) -> Result<WriteResult> {
-    let verb = match now {
-        None => Verb::CreateService(CreateService { spec: Some(spec) }),
-        Some(now) => Verb::UpdateService(UpdateService {
-            service: now.id().to_owned(),
-            version: now.meta().version,
-            spec: Some(spec),
-            ..UpdateService::default()
-        }),
-    };
-    let client = client.clone();
-    // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
-    let done = tokio::spawn(async move {
-        if is_dry_run {
-            let plan = client.dry_run_write(verb).await?;
-            let after = plan
-                .after
-                .ok_or_else(|| Error::internal("the dry-run plan contains no service"))?;
-            return Ok((WriteResult::Service(after.into()), plan.warnings));
-        }
-        let done = client.write(verb).await?;
-        Ok((WriteResult::Written, done.warnings))
-    });
-    let done: Result<_> = done
-        .await
-        .map_err(|e| Error::internal(format!("the write was interrupted: {e}")))?;
-    let (changed, new) = done?;
-    let translate =
-        |text: &String| skep_client::terms::Terminology::Kube.translate_warning("", text);
-    warnings.extend(new.iter().map(translate));
-    Ok(changed)
 }
 
 /// Returns the containers whose image differs, by name; the main one, without a name, first.
@@ -327,12 +347,11 @@ pub(super) async fn create_dependencies(
     let renamed = migrate_legacy_file_names(spec, &after.spec);
     let mut has_changed = false;
     for network in &after.networks {
-        let verb = CreateNetwork {
-            spec: Some(network.clone()),
-        };
         if before.networks.iter().any(|old| old.name == network.name) {
             continue;
         }
+        let spec = Some(network.clone());
+        let verb = CreateNetwork { spec };
         match client.write(Verb::CreateNetwork(verb)).await {
             Err(error) if error.code() == Code::Exists => {
                 check_network_owner(client, network).await?
@@ -426,27 +445,11 @@ async fn upsert_secret_or_config(client: &Arc<Client>, file: &DesiredFile) -> Re
     Ok(is_there)
 }
 
-/// Removes the files of a workload that is gone. Those that others use stay.
-pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, object: &Value) {
-    let related = stored::related_objects(client, space, &[object]).await;
-    let converted = convert_workload(space, object, &related.unwrap_or_default());
-    for file in converted.unwrap_or_default().files {
-        let verb = RemoveFile {
-            kind: file.kind.into(),
-            reference: file.spec.name,
-        };
-        if let Err(error) = client.write(Verb::RemoveFile(verb)).await {
-            tracing::debug!(%error, "cannot remove a secret or config of a deleted workload");
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::super::super::request::RequestTarget;
-    use super::super::super::stored::ObjectRecord;
     use super::*;
     use crate::kinds;
 
