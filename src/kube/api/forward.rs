@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use skep_client::{Client, ContainerMessage, ContainerStream};
+use skep_client::{Client, ContainerStream};
 use skep_proto::objects::Identified;
 use skep_proto::v1::ReachPort;
 use skep_proto::v1::reach::What;
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::request::{ApiRequest, RequestTarget};
 use super::response::{ApiResult, to_api_error};
 use super::router::Router;
-use super::spdy::{Session, Stream};
+use super::spdy::{Session, Stream, relay_output};
 use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
 use crate::failure::StatusError;
@@ -118,28 +118,15 @@ async fn relay_bytes(client: &Client, task: &str, data: &mut Stream) -> Result<(
     let what = What::Port(ReachPort {
         number: port.into(),
     });
-    let ContainerStream { to, mut from, .. } = client.open_container_stream(task, what).await?;
-    let (input, output) = (&mut data.from, &data.to);
+    let ContainerStream { to, from, .. } = client.open_container_stream(task, what).await?;
+    let (input, output) = (&mut data.from, Some(&data.to));
     let up = async {
-        while let Some(piece) = input.next().await {
-            if to.send_data(piece).await.is_err() {
-                break;
-            }
-        }
-        let _ = to.close_input().await;
+        input.forward_to(&to).await;
         // Stays pending, because returning would end the other direction as well.
         std::future::pending::<()>().await;
     };
-    let down = async {
-        loop {
-            match from.next().await? {
-                ContainerMessage::Data(piece) => output.send(&piece.data).await?,
-                ContainerMessage::End(_) => return Ok(()),
-            }
-        }
-    };
     tokio::select! {
         () = up => Ok(()),
-        done = down => done,
+        done = relay_output(from, output, output) => done.map(drop),
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Bytes;
+use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender};
 use skep_proto::{Error, Result};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::{Mutex, mpsc};
@@ -81,6 +82,17 @@ impl StreamReceiver {
     pub async fn next(&mut self) -> Option<Bytes> {
         self.0.recv().await.flatten()
     }
+
+    /// Passes the stream on as the input of a container, until either of them ends.
+    pub async fn forward_to(&mut self, container: &ContainerSender) {
+        while let Some(piece) = self.next().await {
+            // The container's side has ended, and its output tells how.
+            if container.send_data(piece).await.is_err() {
+                return;
+            }
+        }
+        let _ = container.close_input().await;
+    }
 }
 
 /// Sends to the client on a stream.
@@ -99,6 +111,24 @@ impl StreamSender {
     pub async fn close(&self) -> Result<()> {
         let frames = spdy::data_frames(self.stream, &[], true);
         self.writer.send(&frames).await
+    }
+}
+
+/// Sends a container's output to the streams that the client has opened for it. Returns its exit code.
+pub(super) async fn relay_output(
+    mut receiver: ContainerReceiver,
+    stdout: Option<&StreamSender>,
+    stderr: Option<&StreamSender>,
+) -> Result<i32> {
+    loop {
+        match receiver.next().await? {
+            ContainerMessage::Data(data) => {
+                if let Some(to) = if data.stderr { stderr } else { stdout } {
+                    to.send(&data.data).await?;
+                }
+            }
+            ContainerMessage::End(code) => return Ok(code),
+        }
     }
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_client::{Client, ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
+use skep_client::{Client, ContainerSender, ContainerStream};
 use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 
 use super::super::request::ApiRequest;
-use super::super::spdy::{Session, Stream, StreamReceiver, StreamSender, closed_error};
+use super::super::spdy::{Session, Stream, StreamReceiver, closed_error, relay_output};
 use super::{exit_status, parse_terminal_size};
 
 /// Timeout for the client to open all streams.
@@ -78,45 +78,21 @@ async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>
         inputs.insert(kind.as_str(), from);
     }
     let (stdin, sizes) = (inputs.remove("stdin"), inputs.remove("resize"));
+    let (stdout, stderr) = (outputs.remove("stdout"), outputs.remove("stderr"));
+    let relay_stdin = async {
+        if let Some(stdin) = stdin {
+            stdin.forward_to(&sender).await;
+        }
+    };
     let input = async {
-        tokio::join!(relay_stdin(&sender, stdin), relay_resizes(&sender, sizes));
+        tokio::join!(relay_stdin, relay_resizes(&sender, sizes));
         // Stays pending, because the command may go on without input.
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        code = relay_output(receiver, outputs.get("stdout"), outputs.get("stderr")) => code,
+        code = relay_output(receiver, stdout, stderr) => code,
         () = input => Err(Error::internal("forwarding input to the container ended unexpectedly")),
     }
-}
-
-async fn relay_output(
-    mut receiver: ContainerReceiver,
-    stdout: Option<&&StreamSender>,
-    stderr: Option<&&StreamSender>,
-) -> Result<i32> {
-    loop {
-        match receiver.next().await? {
-            ContainerMessage::Data(data) => {
-                if let Some(to) = if data.stderr { stderr } else { stdout } {
-                    to.send(&data.data).await?;
-                }
-            }
-            ContainerMessage::End(code) => return Ok(code),
-        }
-    }
-}
-
-async fn relay_stdin(sender: &ContainerSender, stdin: Option<&mut StreamReceiver>) {
-    let Some(stdin) = stdin else {
-        return;
-    };
-    while let Some(piece) = stdin.next().await {
-        // The command has ended, and its exit code follows.
-        if sender.send_data(piece).await.is_err() {
-            return;
-        }
-    }
-    let _ = sender.close_input().await;
 }
 
 /// Passes on the terminal's sizes, each of them a line of JSON.
