@@ -2,20 +2,19 @@
 //! client that asks for more gets an error, and the manager on the host goes on.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::failure::StatusError;
 
 /// Maximum lists that are made at once for requests, and how long others wait for their turn.
 const LISTS_MAX: usize = 8;
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum watches.
 const WATCHES_MAX: usize = 256;
 /// Maximum time for which a permit stays taken after its read.
@@ -62,23 +61,14 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Makes a list for a request when it is its turn.
-    pub async fn run_list_request<T>(
-        &self,
-        made: impl Future<Output = T>,
-    ) -> Result<T, StatusError> {
-        self.run_list_with_timeout(QUEUE_TIMEOUT, made).await
-    }
-
-    async fn run_list_with_timeout<T>(
+    /// Waits for the turn of a request to make its list, at most for `wait`.
+    pub async fn acquire_list_permit(
         &self,
         wait: Duration,
-        made: impl Future<Output = T>,
-    ) -> Result<T, StatusError> {
+    ) -> Result<SemaphorePermit<'_>, StatusError> {
         let permit = timeout(wait, self.lists.acquire()).await;
-        let _permit = permit
-            .map_err(|_| too_many_requests("this host is handling too many list requests"))?;
-        Ok(made.await)
+        let permit = permit.ok().and_then(Result::ok);
+        permit.ok_or_else(|| too_many_requests("this host is handling too many list requests"))
     }
 
     /// Waits for the turn of a watch to read its list.
@@ -247,10 +237,10 @@ mod tests {
     async fn list_is_rejected_if_it_waits_too_long() {
         let limits = Limits::default();
         let others = limits.lists.try_acquire_many(8).unwrap();
-        let refused = limits.run_list_with_timeout(Duration::ZERO, async {}).await;
+        let refused = limits.acquire_list_permit(Duration::ZERO).await;
         let refused = refused.unwrap_err();
         assert_eq!(refused.code, 429);
         drop(others);
-        assert_eq!(limits.run_list_request(async { 1 }).await.ok(), Some(1));
+        assert!(limits.acquire_list_permit(QUEUE_TIMEOUT).await.is_ok());
     }
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use skep_client::Client;
 use skep_proto::Result;
 
+use super::limits::QUEUE_TIMEOUT;
 use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, to_api_error, to_object_api_error};
 use super::router::Router;
@@ -83,21 +84,20 @@ pub(super) async fn handle_list(
     let selected = ListQuery::from_request(call, target)?;
     let mut page = Page::from_request(call, target.kind)?;
     let (recent, limits) = (&router.list_cache, &router.limits);
-    if let Some((version, ..)) = page.after
+    let body = if let Some((version, ..)) = page.after
         && let Some(first) = recent.cached_state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
         let allowed = router.client().state_version().await;
         allowed.map_err(|e| to_api_error(&e))?;
-        let made = async { selected.encode_page(call, &first.1, &page) };
-        let body = limits.run_list_request(made).await?;
-        return response::list_response(call, body, router.new_reservation(&limits.unsent));
-    }
-    // If the first page is no longer cached, later ones come from a fresh read, which has every object that
-    // existed throughout. The version is read before queueing, because that fails without a quorum.
-    let version = router.client().state_version().await;
-    let version = version.map_err(|e| to_object_api_error(e, target))?.version;
-    let made = async {
+        let _permit = limits.acquire_list_permit(QUEUE_TIMEOUT).await?;
+        selected.encode_page(call, &first.1, &page)
+    } else {
+        // If the first page is no longer cached, later ones come from a fresh read, which has every object that
+        // existed throughout. The version is read before queueing, because that fails without a quorum.
+        let version = router.client().state_version().await;
+        let version = version.map_err(|e| to_object_api_error(e, target))?.version;
+        let _permit = limits.acquire_list_permit(QUEUE_TIMEOUT).await?;
         let state = selected.read_state(version, router.client()).await;
         let state = state.map_err(|e| to_object_api_error(e, target))?;
         if page.limit.is_some() && cacheable_size(&state).is_none() {
@@ -106,9 +106,8 @@ pub(super) async fn handle_list(
         }
         let body = selected.encode_page(call, &state, &page);
         recent.cache_list(selected, state);
-        Ok::<_, StatusError>(body)
+        body
     };
-    let body = limits.run_list_request(made).await??;
     response::list_response(call, body, router.new_reservation(&limits.unsent))
 }
 

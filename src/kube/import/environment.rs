@@ -11,7 +11,7 @@ use super::Importer;
 use super::budget::ByteBudget;
 use super::data::DataObjectKind;
 use super::pod::PodContext;
-use super::types::{Container, KeyRef, Meta, Source, StringMap, Variables};
+use super::types::{Container, Meta, Source, StringMap, Variables};
 use crate::json::non_empty_or;
 
 /// Value of a variable.
@@ -245,16 +245,6 @@ impl Importer {
             (_, Some(key)) => (DataObjectKind::Secret, key),
             _ => return None,
         };
-        self.resolve_key_ref(who, name, kind, key)
-    }
-
-    fn resolve_key_ref(
-        &mut self,
-        who: &str,
-        name: &str,
-        kind: DataObjectKind,
-        key: &KeyRef,
-    ) -> Option<Variable> {
         let contents = self.data_objects.get(kind, &key.name);
         let found = contents.as_ref().and_then(|c| c.get(&*key.key));
         if let Some(value) = found {

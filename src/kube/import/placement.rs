@@ -48,14 +48,16 @@ impl Importer {
             placement.constraints.push(constraint);
         }
         for (key, value) in &spec.node_selector {
-            self.add_constraint(who, key, "==", value, &mut placement);
+            let constraint = self.node_constraint(who, key, "==", value);
+            placement.constraints.push(constraint);
         }
         let required = &spec.affinity.node_affinity.required.node_selector_terms;
         match required.as_slice() {
             [] => {}
             [term] => {
                 for expression in &term.match_expressions {
-                    self.convert_node_expression(who, expression, &mut placement);
+                    let constraints = self.convert_node_expression(who, expression);
+                    placement.constraints.extend(constraints);
                 }
             }
             _ => {
@@ -99,43 +101,32 @@ impl Importer {
         placement
     }
 
-    fn convert_node_expression(
-        &mut self,
-        who: &str,
-        expression: &Expression,
-        placement: &mut Placement,
-    ) {
+    /// Converts an expression of a node affinity to constraints.
+    fn convert_node_expression(&mut self, who: &str, expression: &Expression) -> Vec<String> {
         let key = &*expression.key;
+        let mut constraint =
+            |operator: &str, value: &str| self.node_constraint(who, key, operator, value);
         match (&*expression.operator, expression.values.as_slice()) {
-            ("In", [value]) => self.add_constraint(who, key, "==", value, placement),
-            ("NotIn", values) => {
-                for value in values {
-                    self.add_constraint(who, key, "!=", value, placement);
-                }
-            }
-            ("Exists", _) => self.add_constraint(who, key, "==", "", placement),
-            ("DoesNotExist", _) => self.add_constraint(who, key, "!=", "", placement),
+            ("In", [value]) => vec![constraint("==", value)],
+            ("NotIn", values) => values.iter().map(|value| constraint("!=", value)).collect(),
+            ("Exists", _) => vec![constraint("==", "")],
+            ("DoesNotExist", _) => vec![constraint("!=", "")],
             (operator, _) => {
                 let text = format!(
                     "the node affinity on {key} ({operator}) is ignored: a constraint can only \
                      compare against one value"
                 );
                 self.remarks.add(who, text);
+                Vec::new()
             }
         }
     }
 
-    fn add_constraint(
-        &mut self,
-        who: &str,
-        key: &str,
-        operator: &str,
-        value: &str,
-        placement: &mut Placement,
-    ) {
+    /// Returns the constraint that compares a label of Kubernetes' nodes with a value.
+    fn node_constraint(&mut self, who: &str, key: &str, operator: &str, value: &str) -> String {
         // A constraint needs a value to compare with.
         let value = if value.is_empty() { "true" } else { value };
-        let constraint = match key.trim_start_matches("beta.") {
+        match key.trim_start_matches("beta.") {
             HOSTNAME => format!("node.hostname{operator}{value}"),
             "kubernetes.io/os" => format!("node.platform.os{operator}{value}"),
             "kubernetes.io/arch" => format!("node.platform.arch{operator}{value}"),
@@ -146,8 +137,7 @@ impl Importer {
                 let label = self.require_node_label(who, key, value);
                 format!("node.labels.{label}{operator}{value}")
             }
-        };
-        placement.constraints.push(constraint);
+        }
     }
 
     /// Returns the label's key without its domain, which constraints do not allow.

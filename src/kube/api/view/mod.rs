@@ -24,6 +24,7 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 use skep_proto::human;
 
+use super::history::{Revision, all_revisions};
 use super::state::SwarmObjects;
 use super::workload::Workload;
 use crate::json::object_key;
@@ -118,6 +119,15 @@ pub(super) fn visit_objects(
     let derive = |objects: fn(&Workload<'_>, &SwarmObjects) -> Vec<Value>| -> Vec<Value> {
         workloads().flat_map(|w| objects(&w, state)).collect()
     };
+    let revisions =
+        |kinds: &[&str], render: fn(&Workload<'_>, &SwarmObjects, &Revision) -> Value| {
+            let mut objects = Vec::new();
+            for workload in workloads().filter(|workload| kinds.contains(&workload.kind)) {
+                let all = all_revisions(&workload);
+                objects.extend(all.iter().map(|one| render(&workload, state, one)));
+            }
+            objects
+        };
     let mut objects: Vec<Value> = match kind {
         "Pod" => {
             let workloads: Vec<Workload<'_>> = workloads().collect();
@@ -145,8 +155,11 @@ pub(super) fn visit_objects(
             pods.collect()
         }
         "Event" => derive(event::list_events),
-        "ReplicaSet" => derive(replicaset::list_replica_sets),
-        "ControllerRevision" => derive(revision::list_controller_revisions),
+        "ReplicaSet" => revisions(&["Deployment"], replicaset::to_replica_set),
+        "ControllerRevision" => revisions(
+            &["StatefulSet", "DaemonSet"],
+            revision::to_controller_revision,
+        ),
         "Job" => {
             let own = workloads().filter(|workload| workload.kind == kind);
             let own = own.map(|workload| workload.to_object(state));

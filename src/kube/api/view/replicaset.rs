@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
-use super::super::history::{self, Revision};
+use super::super::history::Revision;
 use super::super::names;
 use super::super::state::SwarmObjects;
 use super::super::workload::{REVISION, Workload};
@@ -26,18 +26,12 @@ pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
     patch::json_merge_patch(labels, &json!({HASH: hash}));
 }
 
-/// Returns the ReplicaSets of a Deployment; none for another kind.
-pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &SwarmObjects) -> Vec<Value> {
-    if workload.kind != "Deployment" {
-        return Vec::new();
-    }
-    history::all_revisions(workload)
-        .iter()
-        .map(|revision| to_replica_set(workload, state, revision))
-        .collect()
-}
-
-fn to_replica_set(workload: &Workload<'_>, state: &SwarmObjects, revision: &Revision) -> Value {
+/// Returns the ReplicaSet of one revision of a Deployment.
+pub(super) fn to_replica_set(
+    workload: &Workload<'_>,
+    state: &SwarmObjects,
+    revision: &Revision,
+) -> Value {
     let service = workload.service;
     let (version, template) = (revision.version, revision.template());
     let hash = template_hash(service, version);

@@ -3,27 +3,14 @@
 use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
-use super::super::history::{self, Revision};
+use super::super::history::Revision;
 use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::{format_time, owner_references, replicaset};
 use crate::patch::json_merge_patch;
 
-/// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
-pub(super) fn list_controller_revisions(
-    workload: &Workload<'_>,
-    state: &SwarmObjects,
-) -> Vec<Value> {
-    if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
-        return Vec::new();
-    }
-    history::all_revisions(workload)
-        .iter()
-        .map(|revision| to_controller_revision(workload, state, revision))
-        .collect()
-}
-
-fn to_controller_revision(
+/// Returns the ControllerRevision of one revision of a workload.
+pub(super) fn to_controller_revision(
     workload: &Workload<'_>,
     state: &SwarmObjects,
     revision: &Revision,
