@@ -35,7 +35,7 @@ pub(super) enum LeaderLocation {
 impl Dispatcher {
     /// Returns the current leader. `forwarded`: another manager sent the call here because it takes
     /// this one for the leader; it is not forwarded again, which prevents loops.
-    pub(super) async fn locate_leader(&self, forwarded: bool) -> Result<LeaderLocation> {
+    async fn locate_leader(&self, forwarded: bool) -> Result<LeaderLocation> {
         let leadership = self.shared.leadership();
         let ourselves = self.credentials.peer().node_id;
         let other = leadership
@@ -47,21 +47,26 @@ impl Dispatcher {
         let client = dial_manager(&leader.addr, &self.credentials).await?;
         Ok(LeaderLocation::Other(client))
     }
-}
 
-/// Retries until some manager leads and answers. A forwarded call is not retried here, because the
-/// manager that forwarded it retries itself.
-pub(super) async fn retry_until_leader_responds<T, F: Future<Output = Result<T>>>(
-    forwarded: bool,
-    ask: impl Fn() -> F,
-) -> Result<T> {
-    let deadline = Instant::now() + LEADER_TIMEOUT;
-    loop {
-        match ask().await {
-            Err(error) if error.is_retryable() && Instant::now() < deadline && !forwarded => {
-                tokio::time::sleep(RETRY_PAUSE).await;
+    /// Makes a call to the leader, and retries until some manager leads and responds. A forwarded call
+    /// is not retried here, because the manager that forwarded it retries itself.
+    pub(super) async fn call_leader<T, F: Future<Output = Result<T>>>(
+        &self,
+        forwarded: bool,
+        call: impl Fn(LeaderLocation) -> F,
+    ) -> Result<T> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        loop {
+            let result = match self.locate_leader(forwarded).await {
+                Ok(leader) => call(leader).await,
+                Err(error) => Err(error),
+            };
+            match result {
+                Err(error) if error.is_retryable() && Instant::now() < deadline && !forwarded => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                result => return result,
             }
-            answer => return answer,
         }
     }
 }

@@ -6,9 +6,7 @@ use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
-use super::leader_forwarding::{
-    LeaderLocation, await_leader_response, retry_until_leader_responds,
-};
+use super::leader_forwarding::{LeaderLocation, await_leader_response};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::LoadMetricsProvider;
@@ -55,18 +53,16 @@ impl LeadershipTerm {
 
 impl LoadMetricsProvider for Dispatcher {
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>> {
-        let ask = move || self.query_load(request.clone(), forwarded);
-        Box::pin(retry_until_leader_responds(forwarded, ask))
+        let call = move |leader| fetch_load(leader, request.clone());
+        Box::pin(self.call_leader(forwarded, call))
     }
 }
 
-impl Dispatcher {
-    async fn query_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
-        let client = match self.locate_leader(forwarded).await? {
-            LeaderLocation::Us(term) => return term.read_load_metrics(&request),
-            LeaderLocation::Other(client) => client,
-        };
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-        await_leader_response(client.load(new_forwarded_request(request))).await
-    }
+async fn fetch_load(leader: LeaderLocation, request: LoadRequest) -> Result<LoadResponse> {
+    let client = match leader {
+        LeaderLocation::Us(term) => return term.read_load_metrics(&request),
+        LeaderLocation::Other(client) => client,
+    };
+    let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
+    await_leader_response(client.load(new_forwarded_request(request))).await
 }

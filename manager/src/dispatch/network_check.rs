@@ -8,9 +8,7 @@ use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 
-use super::leader_forwarding::{
-    LeaderLocation, await_leader_response, retry_until_leader_responds,
-};
+use super::leader_forwarding::{LeaderLocation, await_leader_response};
 use super::leadership_term::LeadershipTerm;
 use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
@@ -19,22 +17,19 @@ use crate::seam::new_forwarded_request;
 
 impl NetworkStatusProvider for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
-        let ask = move || self.query_network_status(forwarded);
-        Box::pin(retry_until_leader_responds(forwarded, ask))
+        Box::pin(self.call_leader(forwarded, fetch_network_status))
     }
 }
 
-impl Dispatcher {
-    /// Asks the leader, because the hosts report to it.
-    async fn query_network_status(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
-        let client = match self.locate_leader(forwarded).await? {
-            LeaderLocation::Us(term) => return Ok(network_status(&term)),
-            LeaderLocation::Other(client) => client,
-        };
-        let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-        await_leader_response(client.check_networks(new_forwarded_request(CheckNetworksRequest {})))
-            .await
-    }
+/// Asks the leader, because the hosts report to it.
+async fn fetch_network_status(leader: LeaderLocation) -> Result<CheckNetworksResponse> {
+    let client = match leader {
+        LeaderLocation::Us(term) => return Ok(network_status(&term)),
+        LeaderLocation::Other(client) => client,
+    };
+    let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let request = new_forwarded_request(CheckNetworksRequest {});
+    await_leader_response(client.check_networks(request)).await
 }
 
 /// Session age after which a host should answer all other hosts' probes.

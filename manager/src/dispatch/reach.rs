@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 use super::Dispatcher;
-use super::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
+use super::leader_forwarding::LeaderLocation;
 use super::leadership_term::LeadershipTerm;
 use crate::control::{ContainerConnector, ContainerRequests, ContainerResponses};
 use crate::seam::new_forwarded_request;
@@ -39,14 +39,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first message of a callback, which names the request to connect.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pending callbacks from nodes, by the id of the request to connect.
+/// Pending callbacks, by the id of the request to connect and the id of the node that was asked.
 #[derive(Default)]
-pub(super) struct PendingReverseConnections(Mutex<BTreeMap<String, PendingReverseConnection>>);
+pub(super) struct PendingReverseConnections(Mutex<BTreeMap<(String, String), ConnectionSender>>);
 
-struct PendingReverseConnection {
-    node_id: String,
-    met: oneshot::Sender<ContainerConnection>,
-}
+type ConnectionSender = oneshot::Sender<ContainerConnection>;
 
 /// Both directions of a connection to a container.
 struct ContainerConnection {
@@ -61,17 +58,14 @@ impl PendingReverseConnections {
             let message = format!("{ORDERS_MAX} container connections are already being opened");
             return Err(Error::new(Code::Exhausted, message).hint("try again in a moment"));
         }
-        let (met, meets) = oneshot::channel();
-        let node_id = node_id.to_owned();
-        orders.insert(id.to_owned(), PendingReverseConnection { node_id, met });
-        Ok(meets)
+        let (sender, receiver) = oneshot::channel();
+        orders.insert((id.to_owned(), node_id.to_owned()), sender);
+        Ok(receiver)
     }
 
     /// Removes and returns the pending callback, if this node was asked for it.
-    fn take(&self, id: &str, node_id: &str) -> Option<PendingReverseConnection> {
-        let mut orders = self.0.lock();
-        let ours = orders.get(id).is_some_and(|o| o.node_id == node_id);
-        ours.then(|| orders.remove(id)).flatten()
+    fn take(&self, id: &str, node_id: &str) -> Option<ConnectionSender> {
+        self.0.lock().remove(&(id.to_owned(), node_id.to_owned()))
     }
 }
 
@@ -86,7 +80,7 @@ pub(super) async fn accept_reverse_connection(
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await else {
         return Err(nobody());
     };
-    let order = term.reaches.take(&first.id, node_id).ok_or_else(nobody)?;
+    let client = term.reaches.take(&first.id, node_id).ok_or_else(nobody)?;
     let (to, requests) = mpsc::channel(WAITING_MAX);
     let first = first.item.map(|item| {
         Ok(ReachResponse {
@@ -97,37 +91,34 @@ pub(super) async fn accept_reverse_connection(
     let rest = responses.map_err(Error::from);
     let from = stream::iter(first).chain(rest).boxed();
     let connection = ContainerConnection { to, from };
-    order.met.send(connection).map_err(|_| nobody())?;
+    client.send(connection).map_err(|_| nobody())?;
     Ok(requests)
 }
 
-impl Dispatcher {
-    async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
-        let mut client = match self.locate_leader(forwarded).await? {
-            LeaderLocation::Us(term) => return request_reverse_connection(&term, reach).await,
-            LeaderLocation::Other(client) => client,
-        };
-        let (to, requests) = mpsc::channel(WAITING_MAX);
-        let open = ReachRequest {
-            item: Some(reach_request::Item::Open(reach.clone())),
-        };
-        let gone = |_| {
-            Error::internal("the connection to the leader was closed before the request was sent")
-        };
-        to.send(open).await.map_err(gone)?;
-        let call = new_forwarded_request(ReceiverStream::new(requests));
-        let responses = client.reach(call).await;
-        let responses = responses.map_err(|status| {
-            if status.details().is_empty() {
-                // The call is not retried, because the command may already have run.
-                unknown_outcome_error("the connection to the leader was lost")
-            } else {
-                status.into()
-            }
-        });
-        let from = responses?.into_inner().map_err(Error::from).boxed();
-        Ok(ContainerConnection { to, from })
-    }
+async fn try_connect(leader: LeaderLocation, reach: &Reach) -> Result<ContainerConnection> {
+    let mut client = match leader {
+        LeaderLocation::Us(term) => return request_reverse_connection(&term, reach).await,
+        LeaderLocation::Other(client) => client,
+    };
+    let (to, requests) = mpsc::channel(WAITING_MAX);
+    let open = ReachRequest {
+        item: Some(reach_request::Item::Open(reach.clone())),
+    };
+    let gone =
+        |_| Error::internal("the connection to the leader was closed before the request was sent");
+    to.send(open).await.map_err(gone)?;
+    let call = new_forwarded_request(ReceiverStream::new(requests));
+    let responses = client.reach(call).await;
+    let responses = responses.map_err(|status| {
+        if status.details().is_empty() {
+            // The call is not retried, because the command may already have run.
+            unknown_outcome_error("the connection to the leader was lost")
+        } else {
+            status.into()
+        }
+    });
+    let from = responses?.into_inner().map_err(Error::from).boxed();
+    Ok(ContainerConnection { to, from })
 }
 
 /// Error for a command that may have started; it must not be retried automatically.
@@ -159,17 +150,17 @@ async fn request_reverse_connection(
         Error::unavailable(message).hint("skep node ls shows its state")
     })?;
     let id = format!("{}.{}", term.number, term.shared.next_unique_id());
-    let meets = term.reaches.register(&id, node_id)?;
+    let callback = term.reaches.register(&id, node_id)?;
     let is_queued = session.mailbox.request_connection(ReachOrder {
         id: id.clone(),
         task_id: reach.reference.clone(),
         reach: Some(reach.clone()),
     });
-    let met = if is_queued {
+    let connected = if is_queued {
         tokio::select! {
             () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
-            met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
-                Ok(Ok(line)) => Ok(line),
+            connected = tokio::time::timeout(CALL_TIMEOUT, callback) => match connected {
+                Ok(Ok(connection)) => Ok(connection),
                 Ok(Err(_)) | Err(_) => Err(Error::timeout(
                     format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
                 )
@@ -181,7 +172,7 @@ async fn request_reverse_connection(
         Err(Error::unavailable(message))
     };
     term.reaches.take(&id, node_id);
-    met
+    connected
 }
 
 impl ContainerConnector for Dispatcher {
@@ -193,19 +184,19 @@ impl ContainerConnector for Dispatcher {
     ) -> BoxFuture<'_, Result<ContainerResponses>> {
         Box::pin(async move {
             // Retries until some manager leads and the task's node is connected.
-            let connect = || self.try_connect(&reach, forwarded);
-            let line = retry_until_leader_responds(forwarded, connect).await?;
-            Ok(relay_container_requests(line, requests))
+            let connect = |leader| try_connect(leader, &reach);
+            let connection = self.call_leader(forwarded, connect).await?;
+            Ok(relay_container_requests(connection, requests))
         })
     }
 }
 
 /// Relays requests to the container until the response stream is dropped.
 fn relay_container_requests(
-    line: ContainerConnection,
+    connection: ContainerConnection,
     mut requests: ContainerRequests,
 ) -> ContainerResponses {
-    let ContainerConnection { to, from } = line;
+    let ContainerConnection { to, from } = connection;
     let read = CancellationToken::new();
     tokio::spawn(read.clone().run_until_cancelled_owned(async move {
         while let Some(Ok(request)) = requests.next().await {

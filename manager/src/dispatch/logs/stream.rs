@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
 use crate::control::LogProvider;
-use crate::dispatch::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
+use crate::dispatch::leader_forwarding::LeaderLocation;
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::seam::new_forwarded_request;
 
@@ -47,8 +47,8 @@ impl Dispatcher {
     /// The reference is unknown or ambiguous, neither stdout nor stderr is requested, or no leader
     /// was found in 10 s.
     pub async fn stream_logs(&self, request: LogsRequest, forwarded: bool) -> Result<LogStream> {
-        let open = || self.open_log_source(&request, forwarded);
-        let source = retry_until_leader_responds(forwarded, open).await?;
+        let open = |leader| open_log_source(leader, &request);
+        let source = self.call_leader(forwarded, open).await?;
         let (out, responses) = mpsc::channel(WAITING_MAX);
         let dispatcher = self.clone();
         let shutdown = self.shared.shutdown.clone();
@@ -61,25 +61,18 @@ impl Dispatcher {
         });
         Ok(LogStream(ReceiverStream::new(responses)))
     }
+}
 
-    async fn open_log_source(
-        &self,
-        request: &LogsRequest,
-        forwarded: bool,
-    ) -> Result<LeaderLogStream> {
-        let client = match self.locate_leader(forwarded).await? {
-            LeaderLocation::Us(term) => {
-                return Ok(ReceiverStream::new(subscribe(&term, request.clone())?).boxed());
-            }
-            LeaderLocation::Other(client) => client,
-        };
-        let responses = client
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .logs(new_forwarded_request(request.clone()))
-            .await?
-            .into_inner();
-        Ok(responses.map_err(Error::from).boxed())
-    }
+async fn open_log_source(leader: LeaderLocation, request: &LogsRequest) -> Result<LeaderLogStream> {
+    let client = match leader {
+        LeaderLocation::Us(term) => {
+            return Ok(ReceiverStream::new(subscribe(&term, request.clone())?).boxed());
+        }
+        LeaderLocation::Other(client) => client,
+    };
+    let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let responses = client.logs(new_forwarded_request(request.clone())).await?;
+    Ok(responses.into_inner().map_err(Error::from).boxed())
 }
 
 impl LogProvider for Dispatcher {
@@ -115,8 +108,8 @@ async fn relay_logs(
             }
             Err(error) if error.is_retryable() && resumes => {
                 let request = resume.resume_request();
-                let open = || dispatcher.open_log_source(&request, false);
-                retry_until_leader_responds(false, open).await
+                let open = |leader| open_log_source(leader, &request);
+                dispatcher.call_leader(false, open).await
             }
             Err(error) => Err(error),
         };
