@@ -24,23 +24,18 @@ pub(super) async fn serve_heartbeats(
     inbound: Streaming<Heartbeat>,
     replies: mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) {
-    let mut open = ConnectionGuard {
-        term: &term,
-        member: &member,
-        broken: false,
-    };
     member.on_heartbeat_stream_opened();
     term.nodes.record_new_connection(term.now_ns());
-    let ending = tokio::select! {
+    let (ending, broken) = tokio::select! {
         biased;
-        () = term.token.cancelled() => CloseReason::NotLeader,
-        () = member.removed.cancelled() => CloseReason::Removed,
-        broken = respond_to_heartbeats(&term, &member, inbound, &replies) => {
-            open.broken = broken;
-            CloseReason::Gone
-        }
+        () = term.token.cancelled() => (CloseReason::NotLeader, false),
+        () = member.removed.cancelled() => (CloseReason::Removed, false),
+        broken = respond_to_heartbeats(&term, &member, inbound, &replies) => (CloseReason::Gone, broken),
     };
-    drop(open);
+    member.on_heartbeat_stream_closed(broken, term.now_ns());
+    if broken {
+        term.node_event.notify_one();
+    }
     if let Some(status) = ending.to_status(&term.shared.leadership()) {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, replies.send(Err(status))).await;
     }
@@ -67,22 +62,5 @@ async fn respond_to_heartbeats(
             term: term.number,
             period_ns: i64::try_from(term.heartbeat_period_ns()).unwrap_or(i64::MAX),
         }));
-    }
-}
-
-/// Guard that records the end of a heartbeat connection on drop, whatever caused it.
-struct ConnectionGuard<'a> {
-    term: &'a LeadershipTerm,
-    member: &'a NodeEntry,
-    broken: bool,
-}
-
-impl Drop for ConnectionGuard<'_> {
-    fn drop(&mut self) {
-        let now_ns = self.term.now_ns();
-        self.member.on_heartbeat_stream_closed(self.broken, now_ns);
-        if self.broken {
-            self.term.node_event.notify_one();
-        }
     }
 }

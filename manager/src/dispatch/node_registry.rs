@@ -161,31 +161,23 @@ pub struct NodeEntry {
 
 #[derive(Debug, Default)]
 struct NodeConnections {
-    expected_ns: u64,
+    /// All observations except for the last sign of life.
+    liveness: NodeLiveness,
     session: Option<Arc<Session>>,
-    /// Whether the session is committed to the replicated state.
-    accepted: bool,
-    sessionless_ns: u64,
     heartbeats: u32,
-    /// Whether the session has had a heartbeat connection.
-    beaten: bool,
-    broken_ns: Option<u64>,
-    left: bool,
     window_from_ns: u64,
     openings: u32,
 }
 
 impl NodeEntry {
     fn new(now_ns: u64) -> Self {
+        let mut links = NodeConnections::default();
+        (links.liveness.expected_ns, links.liveness.sessionless_ns) = (now_ns, now_ns);
         Self {
             heard_ns: AtomicU64::new(0),
             removed: CancellationToken::new(),
             duplicate: Mutex::default(),
-            links: Mutex::new(NodeConnections {
-                expected_ns: now_ns,
-                sessionless_ns: now_ns,
-                ..NodeConnections::default()
-            }),
+            links: Mutex::new(links),
         }
     }
 
@@ -217,10 +209,10 @@ impl NodeEntry {
             return None;
         }
         links.openings += 1;
-        links.accepted = false;
-        links.left = false;
-        links.broken_ns = None;
-        links.beaten = links.heartbeats > 0;
+        (links.liveness.opening, links.liveness.session) = (true, false);
+        links.liveness.left = false;
+        links.liveness.broken_ns = None;
+        links.liveness.beaten = links.heartbeats > 0;
         Some(links.session.replace(session.clone()))
     }
 
@@ -228,7 +220,9 @@ impl NodeEntry {
     pub fn mark_session_established(&self, session: &Session) -> bool {
         let mut links = self.links.lock();
         let current = links.is_current_session(session);
-        links.accepted |= current;
+        if current {
+            (links.liveness.opening, links.liveness.session) = (false, true);
+        }
         current
     }
 
@@ -236,7 +230,7 @@ impl NodeEntry {
     pub fn extend_grace_period(&self, now_ns: u64, wait: Duration) {
         let until_ns = now_ns.saturating_add(u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX));
         let mut links = self.links.lock();
-        links.expected_ns = links.expected_ns.max(until_ns);
+        links.liveness.expected_ns = links.liveness.expected_ns.max(until_ns);
     }
 
     /// Closes the session. Does nothing when another one replaced it.
@@ -244,9 +238,9 @@ impl NodeEntry {
         let mut links = self.links.lock();
         if links.is_current_session(session) {
             links.session = None;
-            links.accepted = false;
-            links.left = left;
-            links.sessionless_ns = now_ns;
+            (links.liveness.opening, links.liveness.session) = (false, false);
+            links.liveness.left = left;
+            links.liveness.sessionless_ns = now_ns;
         }
     }
 
@@ -259,7 +253,7 @@ impl NodeEntry {
     pub fn on_heartbeat_stream_opened(&self) {
         let mut links = self.links.lock();
         links.heartbeats = links.heartbeats.saturating_add(1);
-        links.beaten = true;
+        links.liveness.beaten = true;
     }
 
     /// Records the end of a heartbeat connection; `broken` if it was not closed on purpose.
@@ -267,7 +261,7 @@ impl NodeEntry {
         let mut links = self.links.lock();
         links.heartbeats = links.heartbeats.saturating_sub(1);
         if broken && links.heartbeats == 0 {
-            links.broken_ns = Some(now_ns);
+            links.liveness.broken_ns = Some(now_ns);
         }
     }
 
@@ -275,16 +269,11 @@ impl NodeEntry {
     /// last stall, or 0.
     pub fn liveness(&self, floor_ns: u64) -> NodeLiveness {
         let heard_ns = self.heard_ns.load(Ordering::Relaxed);
-        let links = self.links.lock();
+        let liveness = self.links.lock().liveness;
         NodeLiveness {
-            expected_ns: links.expected_ns.max(floor_ns),
+            expected_ns: liveness.expected_ns.max(floor_ns),
             heard_ns: (heard_ns > 0).then_some(heard_ns),
-            session: links.session.is_some() && links.accepted,
-            opening: links.session.is_some() && !links.accepted,
-            sessionless_ns: links.sessionless_ns,
-            broken_ns: links.broken_ns,
-            beaten: links.beaten,
-            left: links.left,
+            ..liveness
         }
     }
 }
@@ -299,17 +288,17 @@ impl NodeConnections {
 #[derive(Debug, Default)]
 pub struct NodeRegistry {
     members: Mutex<BTreeMap<NodeId, Arc<NodeEntry>>>,
-    pulse: Mutex<StallDetector>,
+    stalls: Mutex<StallDetector>,
     /// Count of new sessions and heartbeat connections, and the time of the last one.
     arrivals: AtomicU64,
     arrived_ns: AtomicU64,
-    rush: Mutex<MassReconnectDetector>,
+    mass_reconnects: Mutex<MassReconnectDetector>,
 }
 
 /// Times at which this process last ran, and last resumed after a stall.
 #[derive(Debug, Default)]
 struct StallDetector {
-    beat_ns: u64,
+    ran_ns: u64,
     floor_ns: u64,
 }
 
@@ -317,17 +306,17 @@ impl NodeRegistry {
     /// Records that this process runs, and returns the end of its last stall (0: none). Heartbeats
     /// that arrived during a stall may still be unread.
     pub fn last_stall_end_ns(&self, now_ns: u64, grace_ns: u64) -> u64 {
-        let mut pulse = self.pulse.lock();
-        let gap_ns = now_ns.saturating_sub(pulse.beat_ns);
-        if pulse.beat_ns > 0 && gap_ns > grace_ns / 4 && Duration::from_nanos(gap_ns) > STALL_MIN {
+        let mut stalls = self.stalls.lock();
+        let gap_ns = now_ns.saturating_sub(stalls.ran_ns);
+        if stalls.ran_ns > 0 && gap_ns > grace_ns / 4 && Duration::from_nanos(gap_ns) > STALL_MIN {
             tracing::warn!(
                 gap_ns,
                 "this manager was stalled: resetting the heartbeat timeout of every node"
             );
-            pulse.floor_ns = now_ns;
+            stalls.floor_ns = now_ns;
         }
-        pulse.beat_ns = pulse.beat_ns.max(now_ns);
-        pulse.floor_ns
+        stalls.ran_ns = stalls.ran_ns.max(now_ns);
+        stalls.floor_ns
     }
 
     /// Counts a new session or heartbeat connection.
@@ -341,9 +330,9 @@ impl NodeRegistry {
     pub fn last_mass_reconnect_end_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
         let arrivals = self.arrivals.load(Ordering::Relaxed);
         let arrived_ns = self.arrived_ns.load(Ordering::Relaxed);
-        let mut rush = self.rush.lock();
-        rush.update(nodes, (arrivals, arrived_ns), now_ns);
-        rush.last_end_ns()
+        let mut detector = self.mass_reconnects.lock();
+        detector.update(nodes, (arrivals, arrived_ns), now_ns);
+        detector.last_end_ns()
     }
 
     /// Returns the node's entry, and creates it if there is none.
@@ -371,24 +360,18 @@ impl NodeRegistry {
         sessions.collect()
     }
 
-    /// Removes a node that left the swarm, and closes all its connections.
-    pub fn remove(&self, node_id: &str) {
-        let member = self.members.lock().remove(node_id);
-        if let Some(member) = member {
+    /// Removes every node for which `stays` is false, and closes all its connections.
+    pub fn retain(&self, stays: impl Fn(&str) -> bool) {
+        let mut members = self.members.lock();
+        let gone: Vec<_> = members
+            .extract_if(.., |id, _| !stays(id.as_str()))
+            .collect();
+        drop(members);
+        for (_, member) in gone {
             if let Some(session) = member.session() {
                 session.end(CloseReason::Removed);
             }
             member.removed.cancel();
-        }
-    }
-
-    /// Removes every node for which `stays` is false.
-    pub fn retain(&self, stays: impl Fn(&str) -> bool) {
-        let members = self.members.lock();
-        let gone: Vec<_> = members.keys().filter(|id| !stays(id)).cloned().collect();
-        drop(members);
-        for node_id in gone {
-            self.remove(&node_id);
         }
     }
 }

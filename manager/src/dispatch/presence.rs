@@ -31,20 +31,21 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pause after a write, which the local state may not show yet.
 const PAUSE_AFTER_WRITE: Duration = Duration::from_millis(100);
-/// Interval of the pulse, which distinguishes a stall of this process from silent nodes.
-const PULSE: Duration = Duration::from_millis(200);
+/// Interval at which this process records that it runs, to tell its own stall from silent nodes.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum nodes per write.
 const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
 pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
-    let mut doubt = LeaderIsolationDetector::default();
+    let mut isolation = LeaderIsolationDetector::default();
     loop {
         let timing = term.heartbeat_timing();
         let now_ns = term.now_ns();
         let floor_ns = term.nodes.last_stall_end_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
-        let (plan, next_ns) = evaluate_node_liveness(&term, &mut doubt, timing, floor_ns, now_ns);
+        let (plan, next_ns) =
+            evaluate_node_liveness(&term, &mut isolation, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(PAUSE_FACTOR);
         let acted = plan.commit(&term).await;
         let now_ns = term.now_ns();
@@ -68,7 +69,7 @@ pub(super) async fn detect_stalls(term: Arc<LeadershipTerm>) {
     loop {
         let grace_ns = term.heartbeat_timing().grace_ns;
         term.nodes.last_stall_end_ns(term.now_ns(), grace_ns);
-        tokio::time::sleep(PULSE).await;
+        tokio::time::sleep(STALL_CHECK_INTERVAL).await;
     }
 }
 
@@ -86,7 +87,7 @@ struct NodeStateChanges {
 
 fn evaluate_node_liveness(
     term: &LeadershipTerm,
-    doubt: &mut LeaderIsolationDetector,
+    isolation: &mut LeaderIsolationDetector,
     timing: HeartbeatTiming,
     floor_ns: u64,
     now_ns: u64,
@@ -112,19 +113,19 @@ fn evaluate_node_liveness(
             && !node.is_awaiting_reconnect()
     };
     let to_come = vitals.iter().filter(to_come).count();
-    let rush_ns = term
+    let reconnect_ns = term
         .nodes
         .last_mass_reconnect_end_ns((vitals.len(), to_come), now_ns);
     vitals.retain(|(node, vital)| !node.is_awaiting_reconnect() || vital.session);
     for (_, vital) in &mut vitals {
-        vital.expected_ns = vital.expected_ns.max(rush_ns);
+        vital.expected_ns = vital.expected_ns.max(reconnect_ns);
     }
     let is_due = |(node, vital): &(&Arc<Node>, NodeLiveness)| {
         evaluate_liveness(node.state(), vital, timing, now_ns).0 == Some(LivenessTransition::Silent)
     };
     if vitals.iter().any(is_due) {
         let expected = vitals.iter().filter(|(n, _)| n.state() != NodeState::Down);
-        doubt.update(expected.map(|(_, vital)| vital), floor_ns, timing, now_ns);
+        isolation.update(expected.map(|(_, vital)| vital), floor_ns, timing, now_ns);
     }
     for (node, vital) in vitals {
         let (step, at) = evaluate_liveness(node.state(), &vital, timing, now_ns);
@@ -138,7 +139,7 @@ fn evaluate_node_liveness(
             None if has_news() => &mut plan.seen,
             None => continue,
             Some(LivenessTransition::Silent)
-                if doubt.should_delay_marking_down(&vital, timing, now_ns) =>
+                if isolation.should_delay_marking_down(&vital, timing, now_ns) =>
             {
                 let again_ns = now_ns.saturating_add(timing.period_ns);
                 next_ns = Some(next_ns.map_or(again_ns, |at| at.min(again_ns)));

@@ -62,13 +62,8 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
             let figures = term.service_metrics(&world, service, scaling.answer);
             let at = term.monotonic_ns();
             let mut uncounted = None;
-            if service.replicas() > 0
-                && service
-                    .spec
-                    .as_ref()
-                    .and_then(connection_hold_timeout_ns)
-                    .is_some()
-            {
+            let hold_ns = service.spec.as_ref().and_then(connection_hold_timeout_ns);
+            if service.replicas() > 0 && hold_ns.is_some() {
                 let (evidence, oldest) = counts.connection_activity(service);
                 scaling.scaler.observe(evidence);
                 let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;

@@ -125,37 +125,36 @@ async fn serve_session(
         Some(None) => {}
     }
     member.record_activity(now_ns);
-    let mut open = SessionGuard {
-        term,
-        member: &member,
-        session: &session,
-        left: false,
-    };
-    let worker = WorkerSession {
+    let mut worker = WorkerSession {
         term,
         node_id: &peer.node_id,
         member: &member,
         session: &session,
         outbox,
+        left: false,
     };
     let ending = tokio::select! {
         biased;
         ending = session.wait_ended() => ending,
         ending = worker.run_session(hello, inbound, place) => ending,
     };
-    open.left = ending == CloseReason::Left;
+    worker.left = ending == CloseReason::Left;
     ending
 }
 
-/// Guard that removes the session from the registry of nodes on drop, whatever ended it.
-struct SessionGuard<'a> {
-    term: &'a Arc<LeadershipTerm>,
+/// An established session. [`super::outbound`] has the sending side. Dropping it removes the session
+/// from the registry of nodes, whatever ended it.
+pub(super) struct WorkerSession<'a> {
+    pub term: &'a Arc<LeadershipTerm>,
+    pub node_id: &'a str,
     member: &'a NodeEntry,
-    session: &'a Session,
+    pub session: &'a Session,
+    pub outbox: &'a Outbox,
+    /// Whether the node announced that it leaves.
     left: bool,
 }
 
-impl Drop for SessionGuard<'_> {
+impl Drop for WorkerSession<'_> {
     fn drop(&mut self) {
         let now_ns = self.term.now_ns();
         self.member.close_session(self.session, self.left, now_ns);
@@ -163,15 +162,6 @@ impl Drop for SessionGuard<'_> {
         self.term.node_event.notify_one();
         self.term.logs.refresh_all();
     }
-}
-
-/// An established session. [`super::outbound`] has the sending side.
-pub(super) struct WorkerSession<'a> {
-    pub term: &'a Arc<LeadershipTerm>,
-    pub node_id: &'a str,
-    member: &'a NodeEntry,
-    pub session: &'a Session,
-    pub outbox: &'a Outbox,
 }
 
 impl WorkerSession<'_> {

@@ -5,7 +5,7 @@
 //! and a burst costs few writes: the proposer batches writes of different sessions into one log
 //! entry.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_core::state::World;
@@ -83,27 +83,18 @@ pub(super) async fn commit_ended_tasks(
 pub(super) fn latest_reports_for_node(
     world: &World,
     node_id: &str,
-    reports: Vec<TaskReport>,
+    mut reports: Vec<TaskReport>,
 ) -> Vec<TaskReport> {
-    let mut newest: BTreeMap<String, usize> = BTreeMap::new();
-    for (at, report) in reports.iter().enumerate() {
-        newest.insert(report.task_id.clone(), at);
-    }
+    let mut seen = BTreeSet::new();
+    reports.reverse();
+    reports.retain(|report| seen.insert(report.task_id.clone()));
+    reports.reverse();
     let mut foreign = 0;
-    let admitted = reports
-        .into_iter()
-        .enumerate()
-        .filter(|(at, report)| newest.get(&report.task_id) == Some(at))
-        .map(|(_, report)| report)
-        .filter(|report| match world.task(&report.task_id) {
-            Some(task) if task.node_id == node_id => true,
-            Some(_) => {
-                foreign += 1;
-                false
-            }
-            None => false,
-        })
-        .collect();
+    reports.retain(|report| {
+        let is_own = world.task(&report.task_id).map(|t| t.node_id == node_id);
+        foreign += usize::from(is_own == Some(false));
+        is_own == Some(true)
+    });
     if foreign > 0 {
         tracing::warn!(
             node_id,
@@ -111,7 +102,7 @@ pub(super) fn latest_reports_for_node(
             "ignored a node's status reports for tasks that belong to other nodes"
         );
     }
-    admitted
+    reports
 }
 
 /// Returns the reports of live tasks that the state lacks.

@@ -50,11 +50,8 @@ pub fn required_networks<'a>(
     let ingress = world.ingress().map(|network| network.id());
     let mut ids: BTreeSet<&str> = BTreeSet::new();
     for task in tasks {
-        ids.extend(
-            task.allocated_addresses()
-                .iter()
-                .map(|a| a.network_id.as_str()),
-        );
+        let addresses = task.allocated_addresses().iter();
+        ids.extend(addresses.map(|address| address.network_id.as_str()));
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
     let node = world.node(node_id).into_iter();
@@ -76,7 +73,7 @@ pub fn build_full_tables(
     let (networks, peers) = required_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
-    let mut tables = NetworkTables {
+    let mut own = NetworkTables {
         full: true,
         revision: world.version(),
         data_path_port: port.unwrap_or(DATA_PATH_PORT_DEFAULT),
@@ -86,18 +83,15 @@ pub fn build_full_tables(
         peers,
         ..SentNetworkEntries::default()
     };
-    let mut shared = add_networks(world, node_id, &mut tables, sent, &networks);
-    add_attachable_networks(world, node_id, &mut tables, sent);
+    let mut shared = add_networks(world, node_id, &mut own, sent, &networks);
+    add_attachable_networks(world, node_id, &mut own, sent);
     if peers {
         shared.push(SharedTableSection::Peers);
     } else {
-        let own = world.node(node_id).and_then(|n| peer_entry(n));
-        tables.peers.extend(own);
+        let entry = world.node(node_id).and_then(|n| peer_entry(n));
+        own.peers.extend(entry);
     }
-    HostNetworkTables {
-        own: tables,
-        shared,
-    }
+    HostNetworkTables { own, shared }
 }
 
 /// Builds the delta that brings the host to `revision`; `None` when nothing changed for it.
@@ -110,7 +104,7 @@ pub fn build_delta_tables(
     changes: &[Arc<NetworkChanges>],
     tasks: &[Arc<Task>],
 ) -> Option<HostNetworkTables> {
-    let mut tables = NetworkTables {
+    let mut own = NetworkTables {
         revision,
         ..NetworkTables::default()
     };
@@ -118,7 +112,7 @@ pub fn build_delta_tables(
     if came_or_went || (sent.networks.len() > 1 && !changes.is_empty()) {
         let (all, _) = required_networks(world, node_id, world.tasks_on_node(node_id));
         let gone = sent.networks.iter().filter(|id| !all.contains(*id));
-        tables.remove_networks = gone.cloned().collect();
+        own.remove_networks = gone.cloned().collect();
         sent.networks.retain(|id| all.contains(id));
     }
     let mut members: BTreeMap<&BackendKey, ChangedTasks> = BTreeMap::new();
@@ -136,8 +130,8 @@ pub fn build_delta_tables(
     }
     for (key, which) in members {
         match service_backends(world, key, &which) {
-            Some(backends) => tables.backends.push(backends),
-            None => tables.remove_backends.push(BackendsKey {
+            Some(backends) => own.backends.push(backends),
+            None => own.remove_backends.push(BackendsKey {
                 network_id: key.0.clone(),
                 service_id: key.1.clone(),
             }),
@@ -145,9 +139,9 @@ pub fn build_delta_tables(
     }
     let (needed, peers) = required_networks(world, node_id, tasks);
     let new = needed.difference(&sent.networks).cloned().collect();
-    let mut shared = add_networks(world, node_id, &mut tables, sent, &new);
-    if came_or_went || !tables.remove_networks.is_empty() {
-        add_attachable_networks(world, node_id, &mut tables, sent);
+    let mut shared = add_networks(world, node_id, &mut own, sent, &new);
+    if came_or_went || !own.remove_networks.is_empty() {
+        add_attachable_networks(world, node_id, &mut own, sent);
     }
     if peers && !sent.peers {
         shared.push(SharedTableSection::Peers);
@@ -158,8 +152,8 @@ pub fn build_delta_tables(
                 continue;
             }
             match world.node(id).and_then(|node| peer_entry(node)) {
-                Some(peer) => tables.peers.push(peer),
-                None => tables.remove_peers.push(id.to_string()),
+                Some(peer) => own.peers.push(peer),
+                None => own.remove_peers.push(id.to_string()),
             }
         }
     }
@@ -167,10 +161,7 @@ pub fn build_delta_tables(
         revision,
         ..NetworkTables::default()
     };
-    (tables != nothing || !shared.is_empty()).then_some(HostNetworkTables {
-        own: tables,
-        shared,
-    })
+    (own != nothing || !shared.is_empty()).then_some(HostNetworkTables { own, shared })
 }
 
 /// Adds the attachable networks, which are on every host because a container may join at any
