@@ -1,4 +1,4 @@
-//! News that a watcher has not read yet.
+//! Items of the change feed that a watcher has not read yet.
 //!
 //! A task of its own takes them from the change feed and never waits for the client, which may
 //! stop reading for as long as it likes: the feed keeps each transaction until its last receiver
@@ -17,17 +17,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::feed::{ChangeFeed, ChangeFeedItem};
 
-/// Maximum memory of unread news, by estimate. Once it is exceeded, the next item replaces all of them by
+/// Maximum memory of unread items, by estimate. Once it is exceeded, the next item replaces all of them by
 /// their number.
 const BYTES_MAX: usize = 64 << 20;
-/// Maximum number of unread news. Watchers share the transactions, but each has a list of its own.
+/// Maximum number of unread items. Watchers share the transactions, but each has a list of its own.
 const ITEMS_MAX: usize = 8_192;
 /// Estimate for one item, besides its objects.
 const ITEM_BYTES: usize = 1 << 10;
 /// Estimate for a task before and after a change. Tasks are many and small, so none is measured.
 const TASK_BYTES: usize = 2 << 10;
 
-/// One watcher's unread news.
+/// One watcher's unread items.
 pub(super) struct WatcherBacklog {
     shared: Arc<SharedBacklog>,
     _reading: AbortOnDropHandle<()>,
@@ -48,8 +48,8 @@ impl WatcherBacklog {
         let filled = shared.clone();
         let reading = tokio::spawn(async move {
             loop {
-                let news = feed.next().await;
-                if let Ok(ChangeFeedItem::Applied(applied)) = &news
+                let item = feed.next().await;
+                if let Ok(ChangeFeedItem::Applied(applied)) = &item
                     && !applied
                         .changed
                         .iter()
@@ -57,8 +57,8 @@ impl WatcherBacklog {
                 {
                     continue;
                 }
-                let ended = news.is_err();
-                filled.unread.lock().push(news);
+                let ended = item.is_err();
+                filled.unread.lock().push(item);
                 filled.more.notify_one();
                 if ended {
                     return;
@@ -76,16 +76,16 @@ impl WatcherBacklog {
         loop {
             let next = self.shared.unread.lock().pop();
             match next {
-                Some(news) => return news,
+                Some(item) => return item,
                 None => self.shared.more.notified().await,
             }
         }
     }
 }
 
-/// Queue of unread news with their sizes.
+/// Queue of unread items with their sizes.
 struct UnreadItemQueue {
-    news: VecDeque<(Result<ChangeFeedItem>, usize)>,
+    items: VecDeque<(Result<ChangeFeedItem>, usize)>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -93,39 +93,39 @@ struct UnreadItemQueue {
 impl UnreadItemQueue {
     fn new(bytes_max: usize) -> Self {
         Self {
-            news: VecDeque::new(),
+            items: VecDeque::new(),
             bytes: 0,
             bytes_max,
         }
     }
 
-    fn push(&mut self, news: Result<ChangeFeedItem>) {
-        if self.bytes > self.bytes_max || self.news.len() >= ITEMS_MAX {
+    fn push(&mut self, item: Result<ChangeFeedItem>) {
+        if self.bytes > self.bytes_max || self.items.len() >= ITEMS_MAX {
             self.discard_all();
         }
-        let bytes = match &news {
+        let bytes = match &item {
             Ok(ChangeFeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
             _ => ITEM_BYTES,
         };
         self.bytes += bytes;
-        self.news.push_back((news, bytes));
+        self.items.push_back((item, bytes));
     }
 
     fn pop(&mut self) -> Option<Result<ChangeFeedItem>> {
-        let (news, bytes) = self.news.pop_front()?;
+        let (item, bytes) = self.items.pop_front()?;
         self.bytes -= bytes;
-        Some(news)
+        Some(item)
     }
 
-    /// Keeps nothing of the unread news but their number.
+    /// Keeps nothing of the unread items but their number.
     fn discard_all(&mut self) {
-        let unread = std::mem::take(&mut self.news).into_iter();
-        let missed = unread.map(|(news, _)| match news {
+        let unread = std::mem::take(&mut self.items).into_iter();
+        let missed = unread.map(|(item, _)| match item {
             Ok(ChangeFeedItem::Missed(missed)) => missed,
             _ => 1,
         });
         let missed = missed.sum();
-        self.news
+        self.items
             .push_back((Ok(ChangeFeedItem::Missed(missed)), ITEM_BYTES));
         self.bytes = ITEM_BYTES;
     }
@@ -179,13 +179,13 @@ mod tests {
         }
         let kept = all.iter().filter(|applied| Arc::strong_count(applied) > 1);
         let kept: Vec<u64> = kept.map(|applied| applied.version).collect();
-        let told = std::iter::from_fn(|| unread.pop()).map(|news| match news {
+        let told = std::iter::from_fn(|| unread.pop()).map(|item| match item {
             Ok(ChangeFeedItem::Applied(applied)) => (applied.version, 0),
             Ok(ChangeFeedItem::Missed(missed)) => (0, missed),
             _ => panic!(),
         });
         let told: Vec<_> = told.collect();
-        // The limit is exceeded by the third and, with the news of that gap, by the sixth.
+        // The limit is exceeded by the third and, with the notice of that gap, by the sixth.
         assert_eq!(told, [(0, 6), (7, 0), (8, 0), (9, 0)]);
         assert_eq!(kept, [7, 8, 9]);
         assert_eq!(unread.bytes, 0);
@@ -197,7 +197,7 @@ mod tests {
         for _ in 0..=ITEMS_MAX {
             unread.push(Ok(ChangeFeedItem::Led(Vec::new())));
         }
-        assert_eq!(unread.news.len(), 2);
+        assert_eq!(unread.items.len(), 2);
         let first = unread.pop().unwrap();
         assert!(matches!(first, Ok(ChangeFeedItem::Missed(missed)) if missed == 8_192));
     }

@@ -19,7 +19,7 @@ const EVENTS_MAX: usize = 256;
 const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Ring buffer of the latest events. Leaves out task events, which are too many.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct EventHistory(watch::Sender<EventBuffer>);
 
 #[derive(Debug)]
@@ -31,23 +31,20 @@ struct EventBuffer {
 
 impl EventHistory {
     /// Starts recording events, until `shutdown`.
-    pub fn start(follow: Arc<dyn StateReader>, shutdown: CancellationToken) -> Arc<Self> {
+    pub fn start(follow: Arc<dyn StateReader>, shutdown: CancellationToken) -> Self {
         let feed = ChangeFeed::new(follow.clone());
-        let past = Arc::new(Self(watch::Sender::new(EventBuffer {
+        let history = Self(watch::Sender::new(EventBuffer {
             events: VecDeque::new(),
             version: follow.world().version(),
-        })));
-        let remembering = past.clone();
-        tokio::spawn(async move {
-            let recording = remembering.record_events_from_feed(feed);
-            shutdown.run_until_cancelled(recording).await;
-        });
-        past
+        }));
+        let recording = history.clone().record_events_from_feed(feed);
+        tokio::spawn(shutdown.run_until_cancelled_owned(recording));
+        history
     }
 
-    async fn record_events_from_feed(&self, mut feed: ChangeFeed) {
-        while let Ok(news) = feed.next().await {
-            match news {
+    async fn record_events_from_feed(self, mut feed: ChangeFeed) {
+        while let Ok(item) = feed.next().await {
+            match item {
                 ChangeFeedItem::Applied(applied) => {
                     self.add_events(non_task_events(&applied), applied.version);
                 }

@@ -3,9 +3,8 @@
 //! Names are derived from the request's id, so that a retry through any manager asks for the
 //! same one.
 
-use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::Rng;
-use skep_core::state::{Seed, World};
+use skep_core::state::Seed;
 use skep_proto::v1::WriteRequest;
 use skep_proto::v1::write_request::Verb;
 
@@ -14,58 +13,31 @@ const PLAIN_MAX: u32 = 8;
 /// Maximum names tried per request.
 const TRIES_MAX: u32 = 64;
 
-/// Sequence of candidate names for one request.
-pub(super) struct NameGenerator {
-    request: WriteRequest,
-    rng: ChaCha12Rng,
-    tried: u32,
+/// Whether the request creates a service without a name.
+pub(super) fn lacks_name(request: &WriteRequest) -> bool {
+    let Some(Verb::CreateService(verb)) = &request.verb else {
+        return false;
+    };
+    verb.spec.as_ref().is_some_and(|spec| spec.name.is_empty())
 }
 
-impl NameGenerator {
-    /// Returns the candidates if `request`, which has an id, creates a service without a
-    /// name.
-    pub fn for_request(request: &WriteRequest) -> Option<Self> {
-        match &request.verb {
-            Some(Verb::CreateService(verb)) if verb.spec.as_ref()?.name.is_empty() => Some(Self {
-                rng: Seed(0).generator("service name", &request.request_id),
-                request: request.clone(),
-                tried: 0,
-            }),
-            _ => None,
-        }
-    }
-
-    /// Returns the request with the next name that is free in `world`; `None` after the last
-    /// attempt.
-    pub fn next(&mut self, world: &World) -> Option<WriteRequest> {
-        while self.tried < TRIES_MAX {
-            let name = self.generate();
-            if world.service_named(&name).is_none() {
-                let mut request = self.request.clone();
-                if let Some(Verb::CreateService(verb)) = &mut request.verb {
-                    verb.spec.get_or_insert_default().name = name;
-                }
-                return Some(request);
-            }
-        }
-        None
-    }
-
-    fn generate(&mut self) -> String {
-        let adjective = self.pick_word(&ADJECTIVES);
-        let noun = self.pick_word(&NOUNS);
-        self.tried += 1;
-        if self.tried <= PLAIN_MAX {
+/// Returns the names to try for the request with this id.
+pub(super) fn candidate_names(request_id: &str) -> impl Iterator<Item = String> + use<> {
+    let mut rng = Seed(0).generator("service name", request_id);
+    (0..TRIES_MAX).map(move |tried| {
+        let adjective = pick_word(&ADJECTIVES, rng.next_u32());
+        let noun = pick_word(&NOUNS, rng.next_u32());
+        if tried < PLAIN_MAX {
             format!("{adjective}_{noun}")
         } else {
-            format!("{adjective}_{noun}{}", 2 + self.rng.next_u32() % 9_998)
+            format!("{adjective}_{noun}{}", 2 + rng.next_u32() % 9_998)
         }
-    }
+    })
+}
 
-    fn pick_word(&mut self, words: &[&'static str]) -> &'static str {
-        let at = self.rng.next_u32() as usize % words.len().max(1);
-        words.get(at).copied().unwrap_or_default()
-    }
+fn pick_word(words: &[&'static str], random: u32) -> &'static str {
+    let at = random as usize % words.len().max(1);
+    words.get(at).copied().unwrap_or_default()
 }
 
 #[rustfmt::skip]
@@ -112,41 +84,29 @@ mod tests {
         }
     }
 
-    fn name(request: Option<WriteRequest>) -> String {
-        match request.unwrap().verb {
-            Some(Verb::CreateService(verb)) => verb.spec.unwrap().name,
-            other => panic!("{other:?}"),
-        }
-    }
-
     #[test]
     fn generated_names_are_deterministic_per_request() {
-        let world = World::default();
-        let names = |id: &str| -> Vec<String> {
-            let mut names = NameGenerator::for_request(&nameless(id)).unwrap();
-            (0..TRIES_MAX).map(|_| name(names.next(&world))).collect()
-        };
+        let names = |id: &str| -> Vec<String> { candidate_names(id).collect() };
         assert_eq!(names("r1"), names("r1"));
         assert_ne!(names("r1")[0], names("r2")[0]);
-        let mut few = NameGenerator::for_request(&nameless("r1")).unwrap();
-        while few.next(&world).is_some() {}
-        assert_eq!(few.tried, TRIES_MAX, "it ends");
+        assert_eq!(names("r1").len(), TRIES_MAX as usize, "it ends");
     }
 
     #[test]
     fn no_name_is_generated_if_given_or_not_needed() {
         let mut named = nameless("r1");
+        assert!(lacks_name(&named));
         if let Some(Verb::CreateService(verb)) = &mut named.verb {
             verb.spec.as_mut().unwrap().name = "web".to_owned();
         }
-        assert!(NameGenerator::for_request(&named).is_none());
-        assert!(NameGenerator::for_request(&WriteRequest::default()).is_none());
+        assert!(!lacks_name(&named));
+        assert!(!lacks_name(&WriteRequest::default()));
         let no_spec = Verb::CreateService(CreateService { spec: None });
         let no_spec = WriteRequest {
             verb: Some(no_spec),
             ..WriteRequest::default()
         };
-        assert!(NameGenerator::for_request(&no_spec).is_none());
+        assert!(!lacks_name(&no_spec));
     }
 
     #[test]

@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::call::{AuthorizedCall, role_denial_error};
 use super::dependencies::ControlDependencies;
 use super::history::EventHistory;
-use super::names::NameGenerator;
+use super::names::{candidate_names, lacks_name};
 use super::permits::StreamLimiter;
 use super::prepare::prepare_write;
 use super::quorum::check_demotion;
@@ -68,13 +68,13 @@ type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
 #[derive(Clone)]
 pub struct ControlService {
     pub(super) parts: Arc<ControlDependencies>,
-    past: Arc<EventHistory>,
+    history: EventHistory,
     streams: Arc<StreamLimiter>,
     reached: Arc<StreamLimiter>,
     plans: Arc<Semaphore>,
     explanations: Arc<Semaphore>,
     backups: Arc<Semaphore>,
-    trials: Arc<volumes::BackupDestinationChecker>,
+    destination_checker: Arc<volumes::BackupDestinationChecker>,
     /// Random number that distinguishes this process's state marks from those of earlier processes.
     process_mark: u64,
 }
@@ -83,14 +83,14 @@ impl ControlService {
     /// Creates the service and starts recording events.
     pub fn new(parts: ControlDependencies) -> Self {
         Self {
-            past: EventHistory::start(parts.follow.clone(), parts.shutdown.clone()),
+            history: EventHistory::start(parts.follow.clone(), parts.shutdown.clone()),
             parts: Arc::new(parts),
             streams: Arc::new(StreamLimiter::new(STREAMS_MAX, "watches and logs")),
             reached: Arc::new(StreamLimiter::new(REACHED_MAX, "connections to containers")),
             plans: Arc::new(Semaphore::new(PLANS_MAX)),
             explanations: Arc::new(Semaphore::new(EXPLANATIONS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            trials: Arc::default(),
+            destination_checker: Arc::default(),
             process_mark: rand::random(),
         }
     }
@@ -178,9 +178,11 @@ impl ControlService {
             let world = self.authorized_linearizable_read(call).await?;
             self.authorize_and_prepare_write(call, &mut request, &world)?;
         }
-        match NameGenerator::for_request(&request) {
-            Some(names) => self.create_with_generated_name(names, call.deadline).await,
-            None => self.parts.write.write(request, call.deadline).await,
+        if lacks_name(&request) {
+            self.create_with_generated_name(request, call.deadline)
+                .await
+        } else {
+            self.parts.write.write(request, call.deadline).await
         }
     }
 
@@ -201,18 +203,24 @@ impl ControlService {
         Ok(())
     }
 
-    /// Creates a service with the first free name of `names`. The leader may know that a name
+    /// Creates a service with the first free generated name. The leader may know that a name
     /// is taken when this manager's older world does not; then the next one is tried.
     async fn create_with_generated_name(
         &self,
-        mut names: NameGenerator,
+        mut request: WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
         let mut taken = Error::new(Code::Exists, "all generated names are already in use")
             .at("name")
             .hint("give the service a name: --name NAME");
-        while let Some(request) = names.next(&self.parts.follow.world()) {
-            match self.parts.write.write(request, deadline).await {
+        for name in candidate_names(&request.request_id) {
+            if self.world().service_named(&name).is_some() {
+                continue;
+            }
+            if let Some(Verb::CreateService(verb)) = &mut request.verb {
+                verb.spec.get_or_insert_default().name = name;
+            }
+            match self.parts.write.write(request.clone(), deadline).await {
                 Err(error) if error.code() == Code::Exists && error.field == "name" => {
                     taken = error;
                 }
@@ -303,12 +311,8 @@ impl Control for ControlService {
                 AuthorizedCall::authorize(&world, &request, path, action).map_err(|error| {
                     // A refusal names the role that this very write needs.
                     let error = role_denial_error(&world, &request, verb).unwrap_or(error);
-                    self.audit_denied_call(
-                        &RequestOrigin::from_request(&request),
-                        action,
-                        object,
-                        error,
-                    )
+                    let origin = RequestOrigin::from_request(&request);
+                    self.audit_denied_call(&origin, action, object, error)
                 })?
             }
         };
@@ -373,7 +377,9 @@ impl Control for ControlService {
         let slot = self.streams.try_acquire(&call.caller)?;
         let asked = request.get_ref();
         let watcher = EventWatcher::new(self.parts.follow.clone(), self.node_id(), asked)?;
-        let watcher = watcher.with_history_since(&self.past, asked.since_ns).await;
+        let watcher = watcher
+            .with_history_since(&self.history, asked.since_ns)
+            .await;
         Ok(self.respond_with_stream(&call, watcher.into_stream(), slot))
     }
 
@@ -501,11 +507,8 @@ impl Control for ControlService {
         let asked = request.get_ref();
         let log = &self.parts.audit;
         let records = if call.forwarded {
-            log.records(
-                asked.since_ns,
-                asked.follow,
-                AuditRecordFilter::new(&asked.filters)?,
-            )
+            let filter = AuditRecordFilter::new(&asked.filters)?;
+            log.records(asked.since_ns, asked.follow, filter)
         } else {
             let world = self.world();
             log.merged_records(&world, self.node_id(), asked).await?

@@ -22,7 +22,7 @@ use crate::seam::StateReader;
 pub(super) struct EventWatcher {
     follow: Arc<dyn StateReader>,
     filter: EventFilter,
-    /// News since the call; `None` if only past events were asked for.
+    /// Changes since the call; `None` if only past events were asked for.
     backlog: Option<WatcherBacklog>,
     /// Past events and those of a leader change, which are few.
     ready: VecDeque<Event>,

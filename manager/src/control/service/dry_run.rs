@@ -65,8 +65,9 @@ impl ControlService {
         let world = self.authorized_linearizable_read(&call).await?;
         let members = &self.parts.members;
         let (found, unhealthy) = if reference.is_empty() {
-            let trials = self.trials.problems(&self.parts, &world, call.deadline);
-            tokio::join!(trials, members.probe())
+            let checker = &self.destination_checker;
+            let checked = checker.problems(&self.parts, &world, call.deadline);
+            tokio::join!(checked, members.probe())
         } else {
             (Vec::new(), members.problems())
         };
