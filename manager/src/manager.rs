@@ -420,40 +420,36 @@ impl Manager {
         info.behind = level::outdated_managers(&world, &levels, LEVEL);
         levels.retain(|_, known| *known != 0);
         let cut_off = level::outdated_managers(&world, &levels, world.level());
+        let warnings = &mut info.warnings;
         if !cut_off.is_empty() {
-            info.warnings.push(format!(
+            warnings.push(format!(
                 "managers running an older version receive no swarm updates until they are \
                  upgraded: {}",
                 cut_off.join(", ")
             ));
         }
         let outdated = skep_core::explain::stale_leader_state_problem(&world);
-        info.warnings
-            .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
+        warnings.extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {
-            info.warnings.push(
+            warnings.push(
                 "the swarm has no leader: it is possible that too few managers are online; more \
                  than half of them must be"
                     .to_owned(),
             );
         }
         if info.manager_count == 2 {
-            info.warnings.push(
+            warnings.push(
                 "running a swarm with two managers: losing either one stops it; add a third, or \
                  run one"
                     .to_owned(),
             );
         }
-        info.warnings.extend(roles::describe_stale_members(
-            &world,
-            &self.consensus.members(),
-        ));
+        let members = self.consensus.members();
+        warnings.extend(roles::describe_stale_members(&world, &members));
         if let Some(error) = self.consensus.watch_fatal_error().borrow().as_ref() {
-            info.warnings
-                .push(format!("this manager cannot write to its disk: {error}"));
+            warnings.push(format!("this manager cannot write to its disk: {error}"));
         } else if let Some(problem) = self.unhealthy_managers().get(&self.consensus.raft_id()) {
-            info.warnings
-                .push(format!("this manager is not healthy: {problem}"));
+            warnings.push(format!("this manager is not healthy: {problem}"));
         }
     }
 
@@ -492,14 +488,24 @@ impl Manager {
         Ok(())
     }
 
+    /// Makes a node a worker.
+    async fn demote(&self, node: &Node, deadline: Instant) -> Result<()> {
+        let mut spec = node.spec.clone().unwrap_or_default();
+        spec.set_role(Role::Worker);
+        let request = new_write_request(Verb::UpdateNode(UpdateNode {
+            node: node.id().to_owned(),
+            version: node.meta().version,
+            spec: Some(spec),
+        }));
+        self.proposer.write(request, deadline).await.map(|_| ())
+    }
+
     async fn demote_self(&self, deadline: Instant) -> Result<()> {
         let world = self.consensus.fresh_world(deadline).await?;
         let node = world
             .node(&self.config.node_id)
             .ok_or_else(|| Error::not_found("node", &self.config.node_id))?;
-        self.proposer
-            .write(demotion_request(node), deadline)
-            .await?;
+        self.demote(node, deadline).await?;
         // The leader's answer confirms the removal, because removed managers get no log entry about
         // it.
         self.consensus
@@ -515,9 +521,7 @@ impl Manager {
             if node.id() == self.config.node_id || node.manager.is_none() {
                 continue;
             }
-            self.proposer
-                .write(demotion_request(node), deadline)
-                .await?;
+            self.demote(node, deadline).await?;
             let hide = Verb::SetManager(SetManager {
                 node_id: node.id().to_owned(),
                 manager: None,
@@ -546,17 +550,6 @@ impl Manager {
 }
 
 crate::debug::debug_one_field!(Manager, "node_id", |this| this.config.node_id);
-
-/// Returns the request that makes a node a worker.
-fn demotion_request(node: &Node) -> WriteRequest {
-    let mut spec = node.spec.clone().unwrap_or_default();
-    spec.set_role(Role::Worker);
-    new_write_request(Verb::UpdateNode(UpdateNode {
-        node: node.id().to_owned(),
-        version: node.meta().version,
-        spec: Some(spec),
-    }))
-}
 
 fn manager_leave_warning(voters: usize) -> String {
     let left = voters.saturating_sub(1);

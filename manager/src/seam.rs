@@ -35,6 +35,13 @@ pub struct Leadership {
     pub is_self: bool,
 }
 
+impl Leadership {
+    /// Whether this manager leads in `term`.
+    pub(crate) fn leads_in(&self, term: u64) -> bool {
+        self.is_self && self.term == term
+    }
+}
+
 /// Ids and address of the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leader {

@@ -233,7 +233,5 @@ pub(super) async fn run_while_leader(
 /// Waits until this manager no longer leads in `term`. That includes a leader without a quorum, so
 /// that its workers look for another one.
 async fn wait_for_term_end(leadership: &mut watch::Receiver<Leadership>, term: u64) {
-    let _ = leadership
-        .wait_for(|now| !now.is_self || now.term != term)
-        .await;
+    let _ = leadership.wait_for(|now| !now.leads_in(term)).await;
 }

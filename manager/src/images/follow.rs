@@ -190,10 +190,7 @@ impl ImagesService {
             local: false,
             registry_auth: auth,
         };
-        let found = self
-            .nodes
-            .look_up_image(&node, request, LOOKUP_TIMEOUT)
-            .await?;
+        let found = self.look_up_image(&node, request, LOOKUP_TIMEOUT).await?;
         Ok(if is_rate_limit_error(&found.registry_error) {
             LookupResult::Limited(found.registry_error, None)
         } else {

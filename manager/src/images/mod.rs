@@ -32,7 +32,6 @@ use tonic::{Request, Response, Status};
 
 use self::fetch_group::PullGroupCache;
 use self::grants::ImageReadGrants;
-use self::nodes::NodeClients;
 pub(crate) use self::nodes::{node_timeout_error, peer_addr};
 
 use crate::audit::{AuditLog, new_audit_record};
@@ -54,7 +53,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
 #[derive(Clone)]
 pub struct ImagesService {
     follow: Arc<dyn StateReader>,
-    nodes: NodeClients,
+    credentials: Credentials,
     /// Id of this manager's node.
     node_id: String,
     grants: ImageReadGrants,
@@ -69,7 +68,7 @@ impl ImagesService {
     pub fn new(follow: Arc<dyn StateReader>, credentials: Credentials, node_id: String) -> Self {
         Self {
             follow,
-            nodes: NodeClients(credentials),
+            credentials,
             node_id,
             grants: ImageReadGrants::default(),
             groups: PullGroupCache::default(),
@@ -130,7 +129,7 @@ impl ImagesService {
         let request = HeldRequest {
             reference: reference.to_owned(),
         };
-        let mut peer = self.nodes.image_peer_client(node)?;
+        let mut peer = self.image_peer_client(node)?;
         nodes::call_with_timeout(HELD_TIMEOUT, peer.held(request)).await
     }
 
@@ -144,10 +143,8 @@ impl ImagesService {
             ..ResolveImageRequest::default()
         };
         let asked = world.managers().filter(|node| nodes::is_up(node));
-        let asked = asked.map(|node| {
-            self.nodes
-                .look_up_image(node, request.clone(), LOCAL_LOOKUP_TIMEOUT)
-        });
+        let asked =
+            asked.map(|node| self.look_up_image(node, request.clone(), LOCAL_LOOKUP_TIMEOUT));
         let found = join_all(asked).await;
         common_image_id(found.into_iter().flatten().collect())
     }
@@ -222,10 +219,7 @@ impl Images for ImagesService {
         self.authorize_call(&request, "Resolve", "looking up an image", reference)?;
         let node = self.local_node().await?;
         let asked = request.into_inner();
-        let found = self
-            .nodes
-            .look_up_image(&node, asked, LOOKUP_TIMEOUT)
-            .await?;
+        let found = self.look_up_image(&node, asked, LOOKUP_TIMEOUT).await?;
         Ok(Response::new(found))
     }
 

@@ -4,23 +4,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use skep_proto::objects::Identified;
-use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, DialOptions, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::{ImageSource, Node, NodeState, ResolveImageRequest, ResolvedImage};
 use skep_proto::{Error, Result};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use super::ImagesService;
+
 /// Maximum message size; a list of all images of a host fits.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Client factory for the nodes.
-#[derive(Clone)]
-pub struct NodeClients(pub Credentials);
-
-impl NodeClients {
+impl ImagesService {
     /// Returns a client for a node; it connects on first use.
-    pub fn image_peer_client(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
+    pub(super) fn image_peer_client(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
         let addr = peer_addr(node).ok_or_else(|| {
             let name = node.hostname();
             let message = format!("node {name} does not accept connections from other nodes");
@@ -33,13 +31,13 @@ impl NodeClients {
             node_id: Some(node.id().to_owned()),
             ..DialOptions::default()
         };
-        let trust = ClientTlsMode::Credentials(self.0.clone());
+        let trust = ClientTlsMode::Credentials(self.credentials.clone());
         let channel = dial_lazy(&addr, &trust, &options);
         Ok(ImagePeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// Asks a node's engine which image a name refers to.
-    pub async fn look_up_image(
+    pub(super) async fn look_up_image(
         &self,
         node: &Node,
         request: ResolveImageRequest,

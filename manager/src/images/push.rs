@@ -77,7 +77,7 @@ impl ImagesService {
         } else {
             Vec::new()
         };
-        let (news, waiting) = mpsc::channel(PROGRESS_MAX);
+        let (progress, waiting) = mpsc::channel(PROGRESS_MAX);
         let service = self.clone();
         tokio::spawn(async move {
             // Last node that has started and can serve the image, and its position in its chain.
@@ -98,11 +98,11 @@ impl ImagesService {
                     Err(error) => (transfer_failure_response(error), None),
                 };
                 let over = first.done || !first.error.is_empty();
-                if !send_progress(&news, &node, first).await {
+                if !send_progress(&progress, &node, first).await {
                     return;
                 }
                 if let Some(rest) = rest.filter(|_| !over) {
-                    tokio::spawn(forward_progress(news.clone(), node.clone(), rest));
+                    tokio::spawn(forward_progress(progress.clone(), node.clone(), rest));
                     before = Some((node, place));
                 }
             }
@@ -135,16 +135,16 @@ impl ImagesService {
         node: &Node,
         take: TakeImageRequest,
     ) -> Result<(TakenImage, Streaming<TakenImage>)> {
-        let mut peer = self.nodes.image_peer_client(node)?;
+        let mut peer = self.image_peer_client(node)?;
         let begun = async {
-            let mut news = peer.take(take).await?.into_inner();
-            let first = news.message().await?;
+            let mut stream = peer.take(take).await?.into_inner();
+            let first = stream.message().await?;
             let first = first.ok_or_else(|| {
                 Status::unavailable(
                     "the image transfer ended unexpectedly, without an error message",
                 )
             })?;
-            Ok(tonic::Response::new((first, news)))
+            Ok(tonic::Response::new((first, stream)))
         };
         call_with_timeout(BEGIN_TIMEOUT, begun).await
     }
@@ -165,22 +165,26 @@ fn transfer_failure_response(error: Error) -> TakenImage {
 }
 
 /// Returns false if the client is gone.
-async fn send_progress(news: &ProgressSender, node: &Node, taken: TakenImage) -> bool {
-    let news_of_it = PushedImage {
+async fn send_progress(progress: &ProgressSender, node: &Node, taken: TakenImage) -> bool {
+    let pushed = PushedImage {
         node_id: node.id().to_owned(),
         hostname: node.hostname().to_owned(),
         taken: Some(taken),
     };
-    news.send(Ok(news_of_it)).await.is_ok()
+    progress.send(Ok(pushed)).await.is_ok()
 }
 
 /// Forwards a node's progress until its transfer ends. If the client is gone, the node's stream is
 /// dropped, and the node cancels.
-async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Streaming<TakenImage>) {
+async fn forward_progress(
+    progress: ProgressSender,
+    node: Arc<Node>,
+    mut rest: Streaming<TakenImage>,
+) {
     loop {
         let taken = tokio::select! {
             taken = rest.message() => taken,
-            () = news.closed() => return,
+            () = progress.closed() => return,
         };
         let taken = match taken {
             Ok(Some(taken)) => taken,
@@ -190,7 +194,7 @@ async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Strea
             Err(status) => transfer_failure_response(status.into()),
         };
         let over = taken.done || !taken.error.is_empty();
-        if !send_progress(&news, &node, taken).await || over {
+        if !send_progress(&progress, &node, taken).await || over {
             return;
         }
     }

@@ -12,7 +12,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::series::{ConnectionStats, HOUR, MINUTE, SLOT_NS, Series, SeriesValue, Usage};
-use super::store::{HostMetrics, Store, TaskMetrics, time_slot};
+use super::store::{Store, TaskMetrics, time_slot};
 
 /// Age up to which values are kept at full resolution, in time slots.
 const FINE: u32 = 5 * MINUTE;
@@ -245,13 +245,14 @@ impl ResponseBuilder<'_> {
             }
         }
         let tasks = self.world.tasks_on_node(node.id());
-        let capacity = host.map(host_capacity).unwrap_or_default();
+        let last = host.map(|host| host.last);
+        let capacity = last.unwrap_or_default();
         Ok(Load {
             id: node.id().to_owned(),
             name: node.hostname().to_owned(),
-            nano_cpus: capacity.nano_cpus,
-            memory_bytes: capacity.memory_bytes,
-            host: host.map(|host| host.last),
+            nano_cpus: i64::from(capacity.cpus) * 1_000_000_000,
+            memory_bytes: i64::try_from(capacity.memory_total_bytes).unwrap_or(i64::MAX),
+            host: last,
             running: u32::try_from(running_tasks(tasks).count()).unwrap_or(u32::MAX),
             points: self.build_points(&usage, &[])?,
             ..Load::default()
@@ -307,12 +308,5 @@ impl ResponseBuilder<'_> {
             })
         };
         Ok((0..count).filter_map(point).collect())
-    }
-}
-
-fn host_capacity(host: &HostMetrics) -> Resources {
-    Resources {
-        nano_cpus: i64::from(host.last.cpus) * 1_000_000_000,
-        memory_bytes: i64::try_from(host.last.memory_total_bytes).unwrap_or(i64::MAX),
     }
 }

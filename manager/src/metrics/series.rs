@@ -92,15 +92,10 @@ fieldwise_arithmetic!(ConnectionStats: open, opened);
 /// A value that can be averaged, and its compact form.
 pub trait SeriesValue: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
     /// Compact form in which values are kept.
-    type Kept: Copy + From<Self> + Into<Self>;
-}
+    type Kept: Copy;
 
-impl SeriesValue for Usage {
-    type Kept = CompactUsage;
-}
-
-impl SeriesValue for ConnectionStats {
-    type Kept = CompactConnectionStats;
+    fn pack(self) -> Self::Kept;
+    fn unpack(kept: Self::Kept) -> Self;
 }
 
 /// [`Usage`], compressed to 20 bytes.
@@ -111,26 +106,26 @@ pub struct CompactUsage {
     others: [CompactFloat; 6],
 }
 
-impl From<Usage> for CompactUsage {
-    fn from(usage: Usage) -> Self {
+impl SeriesValue for Usage {
+    type Kept = CompactUsage;
+
+    fn pack(self) -> CompactUsage {
         let others = [
-            usage.throttled,
-            usage.pids,
-            usage.read,
-            usage.written,
-            usage.received,
-            usage.sent,
+            self.throttled,
+            self.pids,
+            self.read,
+            self.written,
+            self.received,
+            self.sent,
         ];
-        Self {
-            cpus: usage.cpus as f32,
-            memory: usage.memory as f32,
+        CompactUsage {
+            cpus: self.cpus as f32,
+            memory: self.memory as f32,
             others: others.map(CompactFloat::from),
         }
     }
-}
 
-impl From<CompactUsage> for Usage {
-    fn from(kept: CompactUsage) -> Self {
+    fn unpack(kept: CompactUsage) -> Self {
         let [throttled, pids, read, written, received, sent] = kept.others.map(f64::from);
         Self {
             cpus: kept.cpus.into(),
@@ -145,22 +140,16 @@ impl From<CompactUsage> for Usage {
     }
 }
 
-/// [`ConnectionStats`], compressed to 8 bytes.
-#[derive(Debug, Clone, Copy)]
-pub struct CompactConnectionStats([f32; 2]);
+impl SeriesValue for ConnectionStats {
+    type Kept = [f32; 2];
 
-impl From<ConnectionStats> for CompactConnectionStats {
-    fn from(flow: ConnectionStats) -> Self {
-        Self([flow.open as f32, flow.opened as f32])
+    fn pack(self) -> [f32; 2] {
+        [self.open as f32, self.opened as f32]
     }
-}
 
-impl From<CompactConnectionStats> for ConnectionStats {
-    fn from(CompactConnectionStats([open, opened]): CompactConnectionStats) -> Self {
-        Self {
-            open: open.into(),
-            opened: opened.into(),
-        }
+    fn unpack(kept: [f32; 2]) -> Self {
+        let [open, opened] = kept.map(f64::from);
+        Self { open, opened }
     }
 }
 
@@ -175,9 +164,9 @@ struct Point<K> {
 
 /// Adds a value to an average.
 fn merge_into_mean<V: SeriesValue>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
-    let (mine, theirs): (V, V) = (mean.value.into(), other.value.into());
+    let (mine, theirs) = (V::unpack(mean.value), V::unpack(other.value));
     let (own, others) = (f64::from(mean.count), f64::from(other.count));
-    mean.value = ((mine * own + theirs * others) * (1.0 / (own + others))).into();
+    mean.value = ((mine * own + theirs * others) * (1.0 / (own + others))).pack();
     mean.count = mean.count.saturating_add(other.count);
 }
 
@@ -205,7 +194,7 @@ impl<V: SeriesValue> Series<V> {
         let new = Point {
             slot,
             count: 1,
-            value: value.into(),
+            value: value.pack(),
         };
         match self.fine.back_mut() {
             Some(last) if last.slot > slot => return,
@@ -257,7 +246,7 @@ impl<V: SeriesValue> Series<V> {
     /// Returns the newest value and its time slot.
     pub fn newest(&self) -> Option<(u32, V)> {
         let newest = self.fine.back().or(self.coarse.back())?;
-        Some((newest.slot, newest.value.into()))
+        Some((newest.slot, V::unpack(newest.value)))
     }
 
     /// Returns the average in each of `count` intervals of `step` time slots from slot `from`. A
@@ -266,7 +255,7 @@ impl<V: SeriesValue> Series<V> {
         let mut sums = vec![(0.0, V::default()); count];
         let mut last: Option<(u32, V)> = None;
         for point in self.coarse.iter().chain(&self.fine) {
-            let value: V = point.value.into();
+            let value = V::unpack(point.value);
             let Some(after) = point.slot.checked_sub(from) else {
                 last = Some((point.slot, value));
                 continue;

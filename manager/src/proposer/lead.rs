@@ -29,27 +29,13 @@ const IDLE_PAUSE_NS: Nanos = 5_000_000;
 const WAKE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct LeaderLoop {
-    follow: Arc<dyn StateReader>,
-    propose: Arc<dyn TransactionCommitter>,
-    requests: mpsc::Receiver<QueuedWrite>,
-    leadership: watch::Receiver<Leadership>,
+    pub follow: Arc<dyn StateReader>,
+    pub propose: Arc<dyn TransactionCommitter>,
+    pub requests: mpsc::Receiver<QueuedWrite>,
+    pub leadership: watch::Receiver<Leadership>,
 }
 
 impl LeaderLoop {
-    pub fn new(
-        follow: Arc<dyn StateReader>,
-        propose: Arc<dyn TransactionCommitter>,
-        requests: mpsc::Receiver<QueuedWrite>,
-    ) -> Self {
-        let leadership = follow.leadership();
-        Self {
-            follow,
-            propose,
-            requests,
-            leadership,
-        }
-    }
-
     /// Waits for leadership, leads until it is lost, and starts over.
     pub async fn run(mut self) {
         let mut failed_in = None;
@@ -226,8 +212,7 @@ impl LeaderLoop {
     }
 
     fn is_still_leader(&self, term: u64) -> bool {
-        let now = self.leadership.borrow();
-        now.is_self && now.term == term
+        self.leadership.borrow().leads_in(term)
     }
 
     fn reject_queued_writes(&mut self) {

@@ -82,7 +82,12 @@ impl Proposer {
         shutdown: CancellationToken,
     ) -> Self {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        let task = lead::LeaderLoop::new(follow.clone(), propose, requests);
+        let task = lead::LeaderLoop {
+            follow: follow.clone(),
+            propose,
+            requests,
+            leadership: follow.leadership(),
+        };
         tokio::spawn(shutdown.run_until_cancelled_owned(task.run()));
         Self {
             follow,
@@ -184,7 +189,7 @@ impl Proposer {
         let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
             let now = leadership.borrow_and_update().clone();
-            if request.term != 0 && (!now.is_self || now.term != request.term) {
+            if request.term != 0 && !now.leads_in(request.term) {
                 return Err(Error::unavailable(format!(
                     "this manager is not the leader in term {}",
                     request.term
