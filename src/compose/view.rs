@@ -1,7 +1,7 @@
 //! Typed access to a normalized tree; errors carry the source position.
 
 use skep_proto::names::NamedEnum;
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, suggest};
 
 use super::parse::{ParseResult, parse_duration_ns};
 use super::tree::{Node, error_at, join_path};
@@ -41,6 +41,15 @@ impl<'a> NodeView<'a> {
     pub fn get(&self, key: &str) -> NodeView<'a> {
         let node = self.node.and_then(|n| n.get(key));
         NodeView::new(node, join_path(&self.path, key))
+    }
+
+    /// Returns the view of a declared entry, which may be null, or says that this `noun` is unknown.
+    pub fn find_entry(&self, noun: &str, key: &str) -> ParseResult<NodeView<'a>> {
+        if self.node.and_then(|n| n.get(key)).is_some() {
+            return Ok(self.get(key));
+        }
+        let known: Vec<&str> = self.entries().map(|(name, _)| name).collect();
+        Err(suggest::unknown_name_message(noun, key, &known))
     }
 
     /// Returns an error with the node's position.

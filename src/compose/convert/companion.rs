@@ -7,7 +7,7 @@ use skep_proto::Result;
 use skep_proto::suggest;
 use skep_proto::v1::{Companion, CompanionKind, Condition, Dependency, TaskSpec};
 
-use super::{CompanionImage, DesiredService, StackConverter, deploy};
+use super::{Build, CompanionImage, DesiredService, StackConverter, deploy, must_build};
 use crate::view::NodeView;
 
 /// Beginning of a network mode that names another service.
@@ -90,13 +90,13 @@ pub fn add_companion_to_service(
     let companion = Companion {
         name: own_name.as_str().unwrap_or(name).to_owned(),
         kind: role.unwrap_or_default().into(),
-        container: Some(container.spec),
+        container: Some(container),
         resources,
     };
     owner.companions.push(CompanionImage {
         name: companion.name.clone(),
-        build: container.build,
-        must_build: container.must_build,
+        build: Build::from_view(&view.get("build")),
+        must_build: must_build(view),
     });
     let task = owner.spec.task.get_or_insert_default();
     task.companions.push(companion);

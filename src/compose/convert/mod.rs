@@ -15,7 +15,6 @@ mod order;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use skep_proto::suggest;
 use skep_proto::v1::{ContainerSpec, FileReference, Kind, NetworkSpec, ServiceSpec};
 use skep_proto::{Error, Result};
 
@@ -76,22 +75,13 @@ pub struct CompanionImage {
     pub must_build: bool,
 }
 
-/// Container of a service as the file defines it.
-struct Container {
-    spec: ContainerSpec,
-    build: Option<Build>,
-    must_build: bool,
-}
-
 /// Context for converting services.
 struct StackConverter<'a> {
     name: &'a str,
     files: &'a dyn FileSource,
     variables: &'a BTreeMap<String, String>,
-    services: NodeView<'a>,
-    volumes: NodeView<'a>,
-    secrets: BTreeMap<String, String>,
-    configs: BTreeMap<String, String>,
+    /// Top-level mapping of the file.
+    root: NodeView<'a>,
     networks: StackNetworks,
     /// Warnings about environment files.
     warnings: RefCell<Vec<String>>,
@@ -105,14 +95,11 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
         warnings: loaded.warnings.clone(),
         ..Stack::default()
     };
-    let mut project = StackConverter {
+    let project = StackConverter {
         name,
         files,
         variables: &loaded.variables,
-        services: root.get("services"),
-        volumes: root.get("volumes"),
-        secrets: BTreeMap::new(),
-        configs: BTreeMap::new(),
+        root: root.clone(),
         networks: StackNetworks::read(name, &root.get("networks"))?,
         warnings: RefCell::default(),
     };
@@ -121,13 +108,8 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
             let full = swarm_resource_name(name, key, &view);
             match file::convert_file(&project, kind, &full, &view)? {
                 Some(file) => stack.files.push(file),
-                None => stack.external.push((kind, full.clone())),
+                None => stack.external.push((kind, full)),
             }
-            let names = match kind {
-                Kind::Secret => &mut project.secrets,
-                _ => &mut project.configs,
-            };
-            names.insert(key.to_owned(), full);
         }
     }
     let services = root.get("services");
@@ -158,12 +140,8 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
     let on_networks = services
         .entries()
         .filter(|(name, _)| !owners.contains_key(*name));
-    let (own, external) = project
-        .networks
-        .used_by_services(on_networks.map(|(_, s)| s));
-    stack.networks = own;
-    let external = external.into_iter().map(|name| (Kind::Network, name));
-    stack.external.extend(external);
+    let on_networks = on_networks.map(|(_, service)| service);
+    project.networks.add_used(&mut stack, on_networks);
     stack.warnings.extend(ignored::ignored_key_warnings(&root));
     Ok(stack)
 }
@@ -182,13 +160,13 @@ impl StackConverter<'_> {
         };
         let container = self.convert_container(name, view)?;
         spec.labels
-            .insert(IMAGE.to_owned(), container.spec.image.clone());
+            .insert(IMAGE.to_owned(), container.image.clone());
         let counted = deploy::apply_deploy_settings(&mut spec, view)?;
         let task = spec.task.get_or_insert_default();
-        task.container = Some(container.spec);
+        task.container = Some(container);
         task.networks = self.networks.attachments_for(name, view)?;
         skep::apply_skep_extension(&mut spec, &view.get("x-skep"), &|name| {
-            if self.services.get(name).is_present() {
+            if self.root.get("services").get(name).is_present() {
                 format!("{}_{name}", self.name)
             } else {
                 name.to_owned()
@@ -197,65 +175,62 @@ impl StackConverter<'_> {
         Ok(DesiredService {
             spec,
             counted,
-            build: container.build,
-            must_build: container.must_build,
+            build: Build::from_view(&view.get("build")),
+            must_build: must_build(view),
             companions: Vec::new(),
         })
     }
 
     /// Converts the container of the service `name`.
-    fn convert_container(&self, name: &str, view: &NodeView<'_>) -> Result<Container> {
-        let build = Build::from_view(&view.get("build"));
-        let mut image = view.get("image").text();
-        let must_build = image.trim().is_empty();
-        if must_build {
-            if build.is_none() {
-                return Err(view
-                    .error("image is missing")
-                    .hint("set image, or add a build section"));
-            }
-            image = format!("{}-{name}:latest", self.name);
-        }
+    fn convert_container(&self, name: &str, view: &NodeView<'_>) -> Result<ContainerSpec> {
+        let image = if !must_build(view) {
+            view.get("image").text()
+        } else if view.get("build").is_present() {
+            format!("{}-{name}:latest", self.name)
+        } else {
+            let error = view.error("image is missing");
+            return Err(error.hint("set image, or add a build section"));
+        };
         let mut spec = container::convert_container(self, view)?;
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.mounts = mount::convert_mounts(self, view)?;
-        spec.secrets = convert_file_references(&view.get("secrets"), &self.secrets)?;
-        spec.configs = convert_file_references(&view.get("configs"), &self.configs)?;
+        spec.secrets = self.convert_file_references(view, "secrets")?;
+        spec.configs = self.convert_file_references(view, "configs")?;
         spec.image = image;
-        Ok(Container {
-            spec,
-            build,
-            must_build,
-        })
+        Ok(spec)
+    }
+
+    /// Converts a service's references to the entries of `section`: secrets or configs.
+    fn convert_file_references(
+        &self,
+        service: &NodeView<'_>,
+        section: &str,
+    ) -> Result<Vec<FileReference>> {
+        let mut references = Vec::new();
+        for item in service.get(section).items() {
+            let source = item.get("source");
+            let key = source
+                .as_str()
+                .ok_or_else(|| item.error("source is missing"))?;
+            let file = self.root.get(section).find_entry("name", key);
+            let file = file.map_err(|why| source.error(why))?;
+            references.push(FileReference {
+                name: swarm_resource_name(self.name, key, &file),
+                target: item.get("target").as_str().unwrap_or(key).to_owned(),
+                uid: item.get("uid").text(),
+                gid: item.get("gid").text(),
+                mode: mount::parse_octal_mode(&item.get("mode"))?,
+                ..FileReference::default()
+            });
+        }
+        Ok(references)
     }
 }
 
-/// Converts references to secrets or configs to their names in the swarm.
-fn convert_file_references(
-    view: &NodeView<'_>,
-    names: &BTreeMap<String, String>,
-) -> Result<Vec<FileReference>> {
-    let mut references = Vec::new();
-    for item in view.items() {
-        let source = item.get("source");
-        let key = source
-            .as_str()
-            .ok_or_else(|| item.error("source is missing"))?;
-        let Some(name) = names.get(key) else {
-            let known: Vec<&str> = names.keys().map(String::as_str).collect();
-            return Err(source.error(suggest::unknown_name_message("name", key, &known)));
-        };
-        references.push(FileReference {
-            name: name.clone(),
-            target: item.get("target").as_str().unwrap_or(key).to_owned(),
-            uid: item.get("uid").text(),
-            gid: item.get("gid").text(),
-            mode: mount::parse_octal_mode(&item.get("mode"))?,
-            ..FileReference::default()
-        });
-    }
-    Ok(references)
+/// Whether the image of a service must be built, because the file names none.
+fn must_build(service: &NodeView<'_>) -> bool {
+    service.get("image").text().trim().is_empty()
 }
 
 /// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.

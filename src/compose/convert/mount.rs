@@ -1,7 +1,6 @@
 //! Mounts: volumes, binds and tmpfs.
 
 use skep_proto::Result;
-use skep_proto::suggest;
 use skep_proto::v1::{Mount, MountType};
 
 use super::{StackConverter, is_external, stack_labels, swarm_resource_name};
@@ -96,15 +95,9 @@ fn resolve_named_volume(
     view: &NodeView<'_>,
 ) -> Result<()> {
     let key = mount.source.clone();
-    let volumes = project.volumes.node();
-    if volumes.and_then(|volumes| volumes.get(&key)).is_none() {
-        let known: Vec<&str> = project.volumes.entries().map(|(name, _)| name).collect();
-        let message = suggest::unknown_name_message("volume", &key, &known);
-        return Err(view
-            .error(message)
-            .hint(format!("declare {key} in the top-level volumes section")));
-    }
-    let volume = project.volumes.get(&key);
+    let volume = project.root.get("volumes").find_entry("volume", &key);
+    let hint = format!("declare {key} in the top-level volumes section");
+    let volume = volume.map_err(|why| view.error(why).hint(hint))?;
     mount.source = swarm_resource_name(project.name, &key, &volume);
     let kind = volume.get("x-skep").get("kind");
     mount.set_volume_kind(kind.parse_or_default(parse::parse_volume_kind)?);

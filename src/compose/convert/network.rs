@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::Result;
 use skep_proto::suggest;
-use skep_proto::v1::{NetworkAttachment, NetworkSpec, Subnet};
+use skep_proto::v1::{Kind, NetworkAttachment, NetworkSpec, Subnet};
 
-use super::{is_external, stack_labels, swarm_resource_name};
+use super::{Stack, is_external, stack_labels, swarm_resource_name};
 use crate::parse;
 use crate::view::NodeView;
 
@@ -15,14 +15,10 @@ const DEFAULT: &str = "default";
 /// Predefined networks of every engine.
 pub const OF_THE_ENGINE: [&str; 3] = ["host", "bridge", "none"];
 
-/// The file's networks, by their keys in the file.
+/// The file's networks by key, always with the default one. Each has its name in the swarm, and a
+/// spec unless it is external.
 #[derive(Debug, Default)]
-pub struct StackNetworks {
-    /// Names in the swarm by key; always includes the default network.
-    names: BTreeMap<String, String>,
-    /// Networks that the stack creates.
-    own: BTreeMap<String, NetworkSpec>,
-}
+pub struct StackNetworks(BTreeMap<String, (String, Option<NetworkSpec>)>);
 
 impl StackNetworks {
     /// Reads the `networks` section.
@@ -33,10 +29,8 @@ impl StackNetworks {
         let implied = (!is_declared).then_some((DEFAULT, nothing));
         for (key, view) in section.entries().chain(implied) {
             let name = swarm_resource_name(stack, key, &view);
-            if let Some(spec) = convert_network(stack, &name, &view)? {
-                networks.own.insert(key.to_owned(), spec);
-            }
-            networks.names.insert(key.to_owned(), name);
+            let spec = convert_network(stack, &name, &view)?;
+            networks.0.insert(key.to_owned(), (name, spec));
         }
         Ok(networks)
     }
@@ -66,8 +60,8 @@ impl StackNetworks {
         }
         let mut attachments = Vec::new();
         for (key, view) in Self::service_networks(service) {
-            let Some(network) = self.names.get(key) else {
-                let known: Vec<&str> = self.names.keys().map(String::as_str).collect();
+            let Some((network, _)) = self.0.get(key) else {
+                let known: Vec<&str> = self.0.keys().map(String::as_str).collect();
                 let networks = service.get("networks");
                 return Err(networks.error(suggest::unknown_name_message("network", key, &known)));
             };
@@ -93,24 +87,18 @@ impl StackNetworks {
         Ok(attachments)
     }
 
-    /// Returns the networks that these services use: specs of those to create, and names of
-    /// external ones.
-    pub fn used_by_services<'a>(
-        self,
-        services: impl Iterator<Item = NodeView<'a>>,
-    ) -> (Vec<NetworkSpec>, Vec<String>) {
+    /// Adds the networks that these services use to the stack.
+    pub fn add_used<'a>(&self, stack: &mut Stack, services: impl Iterator<Item = NodeView<'a>>) {
         let attached = services.filter(|service| engine_network_mode(service).is_none());
         let networks = attached.flat_map(|service| Self::service_networks(&service));
         let used: BTreeSet<&str> = networks.map(|(key, _)| key).collect();
-        let Self { names, mut own } = self;
-        own.retain(|key, _| used.contains(key.as_str()));
-        let external = names.into_iter().filter(|(key, name)| {
-            used.contains(key.as_str())
-                && !own.contains_key(key)
-                && !OF_THE_ENGINE.contains(&name.as_str())
-        });
-        let external = external.map(|(_, name)| name).collect();
-        (own.into_values().collect(), external)
+        for (name, spec) in used.into_iter().filter_map(|key| self.0.get(key)) {
+            match spec {
+                Some(spec) => stack.networks.push(spec.clone()),
+                None if OF_THE_ENGINE.contains(&name.as_str()) => {}
+                None => stack.external.push((Kind::Network, name.clone())),
+            }
+        }
     }
 }
 
