@@ -19,6 +19,7 @@ use tonic::Streaming;
 use super::error::ApiError;
 use super::event_history::{EventHistory, SentEvents};
 use super::local_network::NetworkEventTranslator;
+use super::query::group_filters;
 use super::response::{self, ApiResponse, ApiResult, forward_response};
 use super::router::ApiCall;
 use crate::json;
@@ -48,11 +49,9 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
         return Ok(json_lines_response(call, stream::iter(history.lines)));
     }
     let engine = match call.router.engine().get_streaming(&history.rest).await {
-        Ok(response) if response.status() == StatusCode::OK => Some(LineReader {
-            body: response.into_body(),
-            read: Vec::new(),
-            skips: false,
-        }),
+        Ok(response) if response.status() == StatusCode::OK => {
+            read_lines(response.into_body()).boxed()
+        }
         Ok(response) => {
             let (parts, body) = response.into_parts();
             let body = Limited::new(body, ERROR_BYTES_MAX).collect().await;
@@ -61,7 +60,7 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
         }
         // Without an engine, a manager still streams the swarm's events.
         Err(error) => match call.router.daemon_info().await {
-            Ok(info) if info.manager => None,
+            Ok(info) if info.manager => stream::pending::<Bytes>().boxed(),
             _ => return Err(error.into()),
         },
     };
@@ -74,7 +73,8 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
     });
     let merged = stream::unfold((engine, swarm), |(mut engine, mut swarm)| async move {
         let line = tokio::select! {
-            line = next_engine_events(engine.as_mut()) => line,
+            // The engine ends the whole response, when `until` is reached or it stops.
+            line = engine.next() => line,
             line = swarm.recv() => line,
         };
         Some((line?, (engine, swarm)))
@@ -102,15 +102,6 @@ fn json_lines_response(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
-}
-
-/// Returns the engine's next events. `None` ends the whole response, because `until` is reached or
-/// the engine stops.
-async fn next_engine_events(engine: Option<&mut LineReader>) -> Option<Bytes> {
-    match engine {
-        Some(lines) => lines.next().await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Forwards the swarm's events except those in `sent`; resubscribes when the watch breaks.
@@ -151,11 +142,7 @@ impl EventFilters {
     /// Groups filters by key. Fails on more of them than the managers accept.
     fn new(terms: Vec<FilterTerm>) -> Result<Self, ApiError> {
         filters::check_limits(&terms)?;
-        let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for term in terms {
-            by_key.entry(term.key).or_default().push(term.value);
-        }
-        Ok(Self(by_key))
+        Ok(Self(group_filters(&terms)))
     }
 
     /// Builds the watch request. Only label filters go to the managers, which know the labels.
@@ -202,30 +189,22 @@ fn event_matches_filter(event: &Event, key: &str, value: &str) -> bool {
     }
 }
 
-/// Line reader over a streamed response.
-struct LineReader {
-    body: Incoming,
-    read: Vec<u8>,
-    /// Whether the rest of an oversized line is being skipped.
-    skips: bool,
-}
-
-impl LineReader {
-    /// Returns all complete lines that have arrived, at least one. Cancel-safe: no data is lost.
-    async fn next(&mut self) -> Option<Bytes> {
+/// Splits a streamed response into chunks of one or more complete lines.
+fn read_lines(body: Incoming) -> impl Stream<Item = Bytes> + Send + 'static {
+    let state = (body, Vec::<u8>::new(), false);
+    stream::unfold(state, |(mut body, mut read, mut skips)| async move {
         loop {
-            if let Some(lines) = take_complete_lines(&mut self.read, &mut self.skips) {
-                return Some(lines);
+            if let Some(lines) = take_complete_lines(&mut read, &mut skips) {
+                return Some((lines, (body, read, skips)));
             }
-            let frame = self.body.frame().await?.ok()?;
-            if let Ok(data) = frame.into_data() {
-                self.read.extend_from_slice(&data);
-            }
+            let frame = body.frame().await?.ok()?;
+            read.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
-    }
+    })
 }
 
-/// Takes the complete lines out of `read`.
+/// Takes the complete lines out of `read`. `skips` is set while the rest of an oversized line is
+/// being skipped.
 fn take_complete_lines(read: &mut Vec<u8>, skips: &mut bool) -> Option<Bytes> {
     let Some(end) = read.iter().rposition(|byte| *byte == b'\n') else {
         if read.len() > EVENT_BYTES_MAX {

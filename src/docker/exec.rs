@@ -1,7 +1,6 @@
 //! `docker exec` in containers of any node, by Docker's own calls: create, start, resize, inspect.
 //! Only the create call differs: it names a task.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -22,7 +21,7 @@ use super::router::ApiCall;
 use super::stream::{AttachedStream, into_response};
 
 /// Maximum exec instances that are kept; beyond it the oldest that is not running is evicted.
-const COMMANDS_MAX: usize = 1_024;
+const EXECS_MAX: usize = 1_024;
 
 /// Id prefix of exec instances in tasks' containers. It cannot clash with an engine's ids, which
 /// are hexadecimal; the table of routes tells the two apart by it.
@@ -34,20 +33,13 @@ fn generate_exec_id() -> String {
     format!("{ID_PREFIX}{a:032x}{b:028x}")
 }
 
-/// Exec instances that were created over this socket.
+/// Exec instances that were created over this socket, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct ExecRegistry(Mutex<ExecInstances>);
-
-#[derive(Debug, Default)]
-struct ExecInstances {
-    by_id: BTreeMap<String, Arc<ExecInstance>>,
-    created: u64,
-}
+pub(super) struct ExecRegistry(Mutex<Vec<Arc<ExecInstance>>>);
 
 #[derive(Debug)]
 struct ExecInstance {
-    /// Creation order, for eviction.
-    serial: u64,
+    id: String,
     task_id: String,
     exec: ExecCommand,
     state: Mutex<ExecState>,
@@ -85,7 +77,7 @@ struct StartExecBody {
 
 impl ExecRegistry {
     fn find(&self, id: &str) -> Result<Arc<ExecInstance>, ApiError> {
-        let found = self.0.lock().by_id.get(id).cloned();
+        let found = self.0.lock().iter().find(|exec| exec.id == id).cloned();
         found.ok_or_else(|| {
             let message = format!("No such exec instance: {id}");
             ApiError::new(StatusCode::NOT_FOUND, message)
@@ -94,29 +86,22 @@ impl ExecRegistry {
 
     fn add(&self, task_id: &str, exec: ExecCommand) -> Result<String, ApiError> {
         let mut instances = self.0.lock();
-        if instances.by_id.len() >= COMMANDS_MAX {
-            let idle = instances.by_id.iter().filter(|(_, exec)| exec.is_idle());
-            let oldest = idle.min_by_key(|(_, exec)| exec.serial);
-            let Some(oldest) = oldest.map(|(id, _)| id.clone()) else {
-                return Err(ApiError::new(
-                    StatusCode::TOO_MANY_REQUESTS,
-                    format!(
-                        "too many exec commands are running through this API (limit \
-                         {COMMANDS_MAX})"
-                    ),
-                ));
+        if instances.len() >= EXECS_MAX {
+            let Some(oldest) = instances.iter().position(|exec| exec.is_idle()) else {
+                let message = format!(
+                    "too many exec commands are running through this API (limit {EXECS_MAX})"
+                );
+                return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
             };
-            instances.by_id.remove(&oldest);
+            instances.remove(oldest);
         }
         let id = generate_exec_id();
-        instances.created += 1;
-        let command = ExecInstance {
-            serial: instances.created,
+        instances.push(Arc::new(ExecInstance {
+            id: id.clone(),
             task_id: task_id.to_owned(),
             exec,
             state: Mutex::new(ExecState::Created),
-        };
-        instances.by_id.insert(id.clone(), Arc::new(command));
+        }));
         Ok(id)
     }
 }
@@ -151,9 +136,8 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
 
 /// Answers `GET /exec/{id}/json`.
 pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
-    let id = call.path_param();
-    let command = call.router.exec_registry().find(id)?;
-    json_response(StatusCode::OK, &inspect_json(id, &command))
+    let command = call.router.exec_registry().find(call.path_param())?;
+    json_response(StatusCode::OK, &inspect_json(&command))
 }
 
 /// Answers `POST /tasks/{task}/exec`: creates an exec instance, without starting it.
@@ -206,7 +190,7 @@ pub(super) async fn start(
     let container = opened.inspect_err(|_| *command.state.lock() = ExecState::Created)?;
     *command.state.lock() = ExecState::Running(container.to.clone());
     let ended = move |code| *command.state.lock() = ExecState::Ended(code);
-    let stream = AttachedStream::new(container, ended);
+    let stream = AttachedStream::new(container, Some(Box::new(ended)));
     if wanted.detach {
         stream.discard_output();
         return Ok(empty_response(StatusCode::OK));
@@ -220,7 +204,7 @@ pub(super) async fn attach(call: &ApiCall<'_>, upgrade: Option<OnUpgrade>) -> Ap
     let stdin = call.query.is_flag_set("stdin");
     let attach = What::Attach(AttachStreams { stdin });
     let container = open_task_stream(call, task.id(), attach).await?;
-    let stream = AttachedStream::new(container, |_| {}).stop_on_disconnect();
+    let stream = AttachedStream::new(container, None);
     Ok(into_response(stream, call.version, upgrade))
 }
 
@@ -238,7 +222,7 @@ async fn open_task_stream(
 }
 
 /// Returns an exec instance in Docker's inspect format.
-fn inspect_json(id: &str, command: &ExecInstance) -> serde_json::Value {
+fn inspect_json(command: &ExecInstance) -> serde_json::Value {
     let exec = &command.exec;
     let (running, code) = match *command.state.lock() {
         ExecState::Created => (false, None),
@@ -248,7 +232,7 @@ fn inspect_json(id: &str, command: &ExecInstance) -> serde_json::Value {
     let program = exec.command.first().map_or("", String::as_str);
     let arguments = exec.command.get(1..).unwrap_or_default();
     json!({
-        "ID": id,
+        "ID": command.id,
         "Running": running,
         "ExitCode": code,
         "ProcessConfig": {
@@ -280,13 +264,13 @@ mod tests {
         let first = commands.add("t", ExecCommand::default()).unwrap();
         let second = commands.add("t", ExecCommand::default()).unwrap();
         *commands.find(&first).unwrap().state.lock() = ExecState::Starting;
-        for _ in 2..=COMMANDS_MAX {
+        for _ in 2..=EXECS_MAX {
             commands.add("t", ExecCommand::default()).unwrap();
         }
         assert!(commands.find(&first).is_ok());
         let error = commands.find(&second).unwrap_err();
         assert_eq!(error.status, StatusCode::NOT_FOUND);
-        for command in commands.0.lock().by_id.values() {
+        for command in commands.0.lock().iter() {
             *command.state.lock() = ExecState::Starting;
         }
         let error = commands.add("t", ExecCommand::default()).unwrap_err();
@@ -310,13 +294,13 @@ mod tests {
         let commands = ExecRegistry::default();
         let id = commands.add("t", exec).unwrap();
         let command = commands.find(&id).unwrap();
-        let json = inspect_json(&id, &command);
+        let json = inspect_json(&command);
         assert_eq!(
             (&json["Running"], &json["ExitCode"]),
             (&false.into(), &json!(null))
         );
         assert_eq!(json["ProcessConfig"]["entrypoint"], "sh");
         *command.state.lock() = ExecState::Ended(3);
-        assert_eq!(inspect_json(&id, &command)["ExitCode"], 3);
+        assert_eq!(inspect_json(&command)["ExitCode"], 3);
     }
 }

@@ -2,8 +2,6 @@
 //! their own names, which Docker's clients do not expect: requests and responses are translated.
 //! All that is needed comes from the engine, so this works on workers and without a quorum.
 
-use std::collections::BTreeMap;
-
 use hyper::body::Bytes;
 use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
@@ -13,7 +11,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
 
 use super::error::ApiError;
-use super::query::percent_encode;
+use super::query::{group_filters, percent_encode};
 use super::response::parse_engine_json;
 use crate::json::network::OVERLAY;
 
@@ -125,20 +123,17 @@ impl LocalNetwork {
     /// Whether the swarm's network passes the filters of a list: keys are AND-ed, the values of one
     /// key OR-ed.
     pub fn matches_filters(&self, filters: &[FilterTerm]) -> bool {
-        let passes = |term: &FilterTerm| match term.key.as_str() {
-            "driver" => term.value == OVERLAY,
-            "scope" => term.value == "swarm",
-            "type" => term.value == "custom",
-            "name" => self.swarm.name().contains(&term.value),
-            "id" => self.swarm.id().contains(&term.value),
-            "dangling" => ["false", "0"].contains(&term.value.as_str()),
+        let passes = |key: &str, value: &str| match key {
+            "driver" => value == OVERLAY,
+            "scope" => value == "swarm",
+            "type" => value == "custom",
+            "name" => self.swarm.name().contains(value),
+            "id" => self.swarm.id().contains(value),
+            "dangling" => ["false", "0"].contains(&value),
             _ => false,
         };
-        let mut keys: BTreeMap<&str, bool> = BTreeMap::new();
-        for term in filters {
-            *keys.entry(&term.key).or_default() |= passes(term);
-        }
-        keys.into_values().all(|passed| passed)
+        let mut keys = group_filters(filters).into_iter();
+        keys.all(|(key, values)| values.iter().any(|value| passes(&key, value)))
     }
 
     /// Fails with Swarm's error unless standalone containers may join the network.

@@ -53,22 +53,22 @@ async fn stream_logs(
     id: &str,
     terminal: bool,
 ) -> ApiResult {
-    let printer = LogFormatter::new(&options, !terminal);
+    let formatter = LogFormatter::new(&options, !terminal);
     options.request.reference = id.to_owned();
     let lines = call.client().logs(options.request).await?;
-    let state = Some((lines, printer));
+    let state = Some((lines, formatter));
     let pieces = stream::unfold(state, |state| async move {
-        let (mut lines, mut printer) = state?;
+        let (mut lines, mut formatter) = state?;
         loop {
             let piece = match lines.message().await {
-                Ok(Some(response)) => printer.format_response(response),
-                Ok(None) => return Some((printer.final_error_frame(None), None)),
+                Ok(Some(response)) => formatter.format_response(response),
+                Ok(None) => return Some((formatter.final_error_frame(None), None)),
                 Err(status) => {
-                    return Some((printer.final_error_frame(Some(&status.into())), None));
+                    return Some((formatter.final_error_frame(Some(&status.into())), None));
                 }
             };
             if !piece.is_empty() {
-                return Some((piece, Some((lines, printer))));
+                return Some((piece, Some((lines, formatter))));
             }
         }
     });
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn lines_are_framed_and_show_their_source() {
         let options = options("stdout=1&details=1&timestamps=1").unwrap();
-        let mut printer = LogFormatter::new(&options, true);
+        let mut formatter = LogFormatter::new(&options, true);
         let source = LogsResponse {
             item: Some(Item::Source(LogSource {
                 task_id: "t1".into(),
@@ -286,8 +286,8 @@ mod tests {
                 ..LogSource::default()
             })),
         };
-        assert!(printer.format_response(source).is_empty());
-        let out = printer.format_response(batch(vec![line(LogStream::Stderr, b"oops\n")]));
+        assert!(formatter.format_response(source).is_empty());
+        let out = formatter.format_response(batch(vec![line(LogStream::Stderr, b"oops\n")]));
         let text = "2026-01-02T03:04:05.600000000Z a+b=c%2Cd,com.docker.swarm.node.id=n1,\
                     com.docker.swarm.service.id=s1,com.docker.swarm.task.id=t1 oops\n";
         let length = u8::try_from(text.len()).unwrap();
@@ -297,26 +297,26 @@ mod tests {
 
     #[test]
     fn tty_output_is_passed_through_unchanged() {
-        let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), false);
+        let mut formatter = LogFormatter::new(&options("stdout=1").unwrap(), false);
         let lines = vec![
             line(LogStream::Stdout, b"a\r\n"),
             line(LogStream::Stdout, b"b"),
         ];
-        assert_eq!(printer.format_response(batch(lines)), &b"a\r\nb"[..]);
+        assert_eq!(formatter.format_response(batch(lines)), &b"a\r\nb"[..]);
     }
 
     #[test]
     fn missing_logs_are_reported_last() {
-        let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), true);
-        assert!(printer.final_error_frame(None).is_empty());
+        let mut formatter = LogFormatter::new(&options("stdout=1").unwrap(), true);
+        assert!(formatter.final_error_frame(None).is_empty());
         let gap = LogGap {
             hostname: "beta".into(),
             reason: "it has no connection".into(),
             ..LogGap::default()
         };
         let item = Some(Item::Gap(gap));
-        assert!(printer.format_response(LogsResponse { item }).is_empty());
-        let last = printer.final_error_frame(Some(&Error::unavailable("it ended")));
+        assert!(formatter.format_response(LogsResponse { item }).is_empty());
+        let last = formatter.final_error_frame(Some(&Error::unavailable("it ended")));
         assert_eq!(last[0], SYSTEM_ERROR);
         let text = String::from_utf8_lossy(&last[8..]).into_owned();
         assert!(text.starts_with("Error grabbing logs: warning: incomplete log stream."));

@@ -131,13 +131,18 @@ pub(super) fn percent_encode(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
+/// Returns the values of each filter key.
+pub(super) fn group_filters(terms: &[FilterTerm]) -> BTreeMap<String, Vec<String>> {
+    let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for FilterTerm { key, value } in terms {
+        by_key.entry(key.clone()).or_default().push(value.clone());
+    }
+    by_key
+}
+
 /// Returns the value of the parameter `filters` for these terms.
 pub(super) fn encode_filters(terms: &[FilterTerm]) -> String {
-    let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for term in terms {
-        keys.entry(&term.key).or_default().push(&term.value);
-    }
-    serde_json::json!(keys).to_string()
+    serde_json::json!(group_filters(terms)).to_string()
 }
 
 #[cfg(test)]

@@ -141,12 +141,12 @@ async fn run_quorum_checks<F, M>(
     F: Future<Output = Result<StateMark>>,
     M: FnMut() -> F,
 {
-    let mut round = Vec::new();
+    let mut batch = Vec::new();
     let mut sizes = (0, 0);
     loop {
         let is_empty = shared.entries.lock().by_target.is_empty();
         tokio::select! {
-            waiting = received.recv_many(&mut round, WAITERS_MAX) => if waiting == 0 { return },
+            waiting = received.recv_many(&mut batch, WAITERS_MAX) => if waiting == 0 { return },
             () = shared.first.notified(), if is_empty => continue,
             () = tokio::time::sleep(idle), if !is_empty => {
                 shared.entries.lock().clear();
@@ -154,13 +154,13 @@ async fn run_quorum_checks<F, M>(
             }
         }
         // Clients settle into two alternating batches: one is served while the other's check runs.
-        wait_for_full_batch(&mut received, &mut round, (sizes.0 + sizes.1) / 2).await;
-        sizes = (sizes.1, round.len());
+        wait_for_full_batch(&mut received, &mut batch, (sizes.0 + sizes.1) / 2).await;
+        sizes = (sizes.1, batch.len());
         let mark = newest().await;
         if let Ok(mark) = &mark {
             shared.entries.lock().newest = Some(*mark);
         }
-        for sender in round.drain(..) {
+        for sender in batch.drain(..) {
             let _ = sender.send(mark.clone());
         }
     }
@@ -171,12 +171,12 @@ async fn run_quorum_checks<F, M>(
 /// others would wait for it to end.
 async fn wait_for_full_batch(
     received: &mut mpsc::Receiver<StateVersionSender>,
-    round: &mut Vec<StateVersionSender>,
+    batch: &mut Vec<StateVersionSender>,
     expected: usize,
 ) {
     let others = async {
-        while round.len() < expected {
-            if received.recv_many(round, WAITERS_MAX).await == 0 {
+        while batch.len() < expected {
+            if received.recv_many(batch, WAITERS_MAX).await == 0 {
                 return;
             }
         }
@@ -252,18 +252,18 @@ mod tests {
     #[tokio::test]
     async fn batch_waits_briefly_for_recent_callers() {
         let (requests, mut received) = mpsc::channel(WAITERS_MAX);
-        let mut round = vec![oneshot::channel().0];
+        let mut batch = vec![oneshot::channel().0];
         for _ in 0..3 {
             requests.send(oneshot::channel().0).await.unwrap();
         }
-        wait_for_full_batch(&mut received, &mut round, 1).await;
-        assert_eq!(round.len(), 1, "nobody else is expected");
-        wait_for_full_batch(&mut received, &mut round, 3).await;
-        assert_eq!(round.len(), 4);
+        wait_for_full_batch(&mut received, &mut batch, 1).await;
+        assert_eq!(batch.len(), 1, "nobody else is expected");
+        wait_for_full_batch(&mut received, &mut batch, 3).await;
+        assert_eq!(batch.len(), 4);
         let limit = Duration::from_secs(30);
-        let alone = wait_for_full_batch(&mut received, &mut round, 9);
+        let alone = wait_for_full_batch(&mut received, &mut batch, 9);
         tokio::time::timeout(limit, alone).await.unwrap();
-        assert_eq!(round.len(), 4, "it goes on without them");
+        assert_eq!(batch.len(), 4, "it goes on without them");
     }
 
     #[tokio::test]

@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response};
 use skep_client::Client;
 use skep_client::engine::{Engine, split_api_version};
 use skep_proto::shares::KeyedSemaphores;
-use skep_proto::transport::{Caller, DelegatedCaller, PeerRole};
+use skep_proto::transport::{Caller, DelegatedCaller, Peer, PeerRole};
 use skep_proto::v1::InfoResponse;
 use skep_proto::{Code, Error};
 use tokio::sync::OwnedSemaphorePermit;
@@ -47,8 +47,6 @@ pub struct Router {
     client: Arc<Client>,
     /// The API's client; `None` for the daemon itself.
     behalf: Option<DelegatedCaller>,
-    /// Whether the API's client has a context, which may be revoked.
-    is_context: bool,
     shared: Arc<RouterState>,
 }
 
@@ -57,10 +55,10 @@ struct RouterState {
     daemon: Routes,
     /// Daemon client with the daemon's own rights, for information that is not restricted.
     own: Arc<Client>,
-    commands: ExecRegistry,
+    execs: ExecRegistry,
     cache: ResponseCache,
     reads: KeyedSemaphores<String>,
-    other_api: Option<Box<dyn SecondaryApi>>,
+    secondary_api: Option<Box<dyn SecondaryApi>>,
 }
 
 /// A request's route, with the values in its path.
@@ -139,7 +137,7 @@ impl Router {
     pub fn new(
         engine_socket: &Path,
         daemon: Routes,
-        other_api: Option<Box<dyn SecondaryApi>>,
+        secondary_api: Option<Box<dyn SecondaryApi>>,
     ) -> Arc<Self> {
         let client = Arc::new(Client::in_process(daemon.clone(), CALL_TIMEOUT));
         let marks = client.clone();
@@ -147,19 +145,17 @@ impl Router {
             let client = marks.clone();
             async move { client.state_version().await }
         };
-        let engine = Engine::from_socket(engine_socket);
         Arc::new(Self {
-            engine,
+            engine: Engine::from_socket(engine_socket),
             client: client.clone(),
             behalf: None,
-            is_context: false,
             shared: Arc::new(RouterState {
                 daemon,
                 own: client,
-                commands: ExecRegistry::default(),
+                execs: ExecRegistry::default(),
                 cache: ResponseCache::new(IDLE_TIMEOUT, newest_mark),
                 reads: KeyedSemaphores::new(READS_MAX),
-                other_api,
+                secondary_api,
             }),
         })
     }
@@ -167,12 +163,8 @@ impl Router {
     /// Returns the API as an authenticated client sees it. The host's engine has no roles, so that
     /// only administrators may use it beyond reading what `docker info` shows.
     pub(super) fn for_caller(&self, behalf: DelegatedCaller) -> Arc<Self> {
-        let context = match &behalf.caller {
-            Caller::Certified(peer, _) => Some(peer.role),
-            Caller::Local | Caller::Unknown(_) => None,
-        };
         let mut engine = self.engine.clone();
-        if context.is_some_and(|role| role != PeerRole::Operator) {
+        if matches!(&behalf.caller, Caller::Certified(peer, _) if peer.role != PeerRole::Operator) {
             engine = engine.restrict_access();
         }
         let daemon = self.shared.daemon.clone();
@@ -181,15 +173,22 @@ impl Router {
             engine,
             client: Arc::new(client),
             behalf: Some(behalf),
-            is_context: context.is_some(),
             shared: self.shared.clone(),
         })
+    }
+
+    /// Returns the context of the API's client, if it has one. A context may be revoked.
+    fn context(&self) -> Option<&Peer> {
+        match &self.behalf.as_ref()?.caller {
+            Caller::Certified(peer, _) => Some(peer),
+            Caller::Local | Caller::Unknown(_) => None,
+        }
     }
 
     /// Refuses a client whose context is revoked or has expired. Every request begins with it,
     /// because some of them do not reach the managers.
     pub(super) async fn check_access(&self) -> Result<(), Error> {
-        if self.is_context {
+        if self.context().is_some() {
             self.client.state_version().await?;
         }
         Ok(())
@@ -197,7 +196,7 @@ impl Router {
 
     /// Waits until the client may no longer use an open connection.
     pub(super) async fn wait_until_access_revoked(&self) {
-        if !self.is_context {
+        if self.context().is_none() {
             std::future::pending::<()>().await;
         }
         loop {
@@ -216,8 +215,7 @@ impl Router {
         &self,
         matched: &MatchedRoute,
     ) -> Result<Option<OwnedSemaphorePermit>, Error> {
-        let caller = self.behalf.as_ref().map(|behalf| &behalf.caller);
-        let Some(Caller::Certified(peer, _)) = caller.filter(|_| matched.is_read()) else {
+        let Some(peer) = self.context().filter(|_| matched.is_read()) else {
             return Ok(None);
         };
         let permits = self.shared.reads.semaphore_for(peer.node_id.clone());
@@ -245,7 +243,7 @@ impl Router {
 
     /// Returns the exec instances that clients have created in tasks' containers.
     pub(super) fn exec_registry(&self) -> &ExecRegistry {
-        &self.shared.commands
+        &self.shared.execs
     }
 
     /// Returns the other API on these listeners, if the request is for it.
@@ -254,7 +252,7 @@ impl Router {
         path: &str,
         user_agent: &[u8],
     ) -> Option<&dyn SecondaryApi> {
-        let api = self.shared.other_api.as_deref();
+        let api = self.shared.secondary_api.as_deref();
         api.filter(|api| api.handles(path, user_agent))
     }
 
@@ -284,7 +282,7 @@ impl Router {
             };
             SerializedResponse::new(self.finalise_response(result).await, &head.method).await
         });
-        if self.is_context || matched.reply_mode() != ReplyMode::Cached {
+        if self.context().is_some() || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
         }
         let key = self.cache_key(&head.target);
@@ -396,7 +394,7 @@ impl ApiCall<'_> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::transport::{Peer, RequestOrigin};
+    use skep_proto::transport::RequestOrigin;
 
     use super::*;
 

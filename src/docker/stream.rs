@@ -42,32 +42,26 @@ pub(super) fn write_frame(stream: u8, text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(text);
 }
 
-/// Streams of a container, with a callback for its exit code.
+/// Receives the exit code of a container's process.
+type ExitCallback = Box<dyn FnOnce(i32) + Send>;
+
+/// Streams of a container.
 pub(super) struct AttachedStream {
     tty: bool,
-    /// Whether to stop when the client disconnects. Otherwise output is read to its end, for the
-    /// exit code.
-    stops_on_disconnect: bool,
     to: ContainerSender,
     from: ContainerReceiver,
-    ended: Option<Box<dyn FnOnce(i32) + Send>>,
+    /// With a callback, the output is read to its end even if the client disconnects.
+    on_exit: Option<ExitCallback>,
 }
 
 impl AttachedStream {
-    pub fn new(container: ContainerStream, ended: impl FnOnce(i32) + Send + 'static) -> Self {
+    pub fn new(container: ContainerStream, on_exit: Option<ExitCallback>) -> Self {
         Self {
             tty: container.names.tty,
-            stops_on_disconnect: false,
             to: container.to,
             from: container.from,
-            ended: Some(Box::new(ended)),
+            on_exit,
         }
-    }
-
-    /// Stops when the client disconnects, because nobody needs the exit code.
-    pub fn stop_on_disconnect(mut self) -> Self {
-        self.stops_on_disconnect = true;
-        self
     }
 
     /// Discards the output in the background, until the process ends.
@@ -97,8 +91,8 @@ impl AttachedStream {
     }
 
     fn report_exit(&mut self, code: i32) {
-        if let Some(ended) = self.ended.take() {
-            ended(code);
+        if let Some(on_exit) = self.on_exit.take() {
+            on_exit(code);
         }
     }
 }
@@ -158,7 +152,7 @@ async fn relay_upgraded_connection(mut stream: AttachedStream, upgrade: OnUpgrad
         let mut is_connected = true;
         while let Some(piece) = stream.next().await {
             is_connected = is_connected && write.write_all(&piece).await.is_ok();
-            if !is_connected && stream.stops_on_disconnect {
+            if !is_connected && stream.on_exit.is_none() {
                 return;
             }
         }

@@ -3,7 +3,6 @@
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use skep_proto::names::NamedEnum;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Availability, ClusterSpec, InitRequest, JoinRequest, LeaveRequest, SwarmState, UnlockRequest,
@@ -15,7 +14,7 @@ use super::error::ApiError;
 use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
 use super::version::Version;
-use crate::json::cluster;
+use crate::json::{cluster, parse_required_enum};
 
 /// First API version with address pools for networks' subnets.
 const POOLS_SINCE: Version = Version(1, 39);
@@ -188,8 +187,7 @@ async fn check_not_in_swarm(call: &ApiCall<'_>) -> Result<(), ApiError> {
 fn parse_availability(word: &str) -> Result<Availability, ApiError> {
     match word {
         "" => Ok(Availability::Active),
-        _ => Availability::from_word(word)
-            .ok_or_else(|| ApiError::bad_request(format!("invalid Availability: {word:?}"))),
+        _ => Ok(parse_required_enum(word, "Availability")?),
     }
 }
 

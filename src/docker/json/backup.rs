@@ -1,6 +1,5 @@
 //! Scheduled backups of the swarm and of volumes, and their outcome.
 
-use serde::Serialize;
 use skep_proto::human;
 use skep_proto::v1;
 
@@ -58,29 +57,22 @@ json_objects! {
         #[serde(skip_serializing_if = "is_default")]
         after: String,
     }
-}
 
-/// Status of the backups of one slot's volume.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct SlotBackupStatus {
-    volume: String,
-    slot: u64,
-    #[serde(rename = "NodeID", skip_serializing_if = "is_default")]
-    node_id: String,
-    #[serde(flatten)]
-    status: BackupStatus,
+    /// Status of the backups of one slot's volume.
+    pub(super) struct SlotBackupStatus from(slot: &v1::SlotBackup, volume: &str) {
+        volume: String = volume.to_owned(),
+        slot: u64,
+        #[serde(rename = "NodeID", skip_serializing_if = "is_default")]
+        node_id: String,
+        #[serde(flatten)]
+        status: BackupStatus = (&slot.status.clone().unwrap_or_default()).into(),
+    }
 }
 
 impl SlotBackupStatus {
     /// Converts the status of each slot.
     pub fn from_status(status: &v1::VolumeBackupStatus) -> impl Iterator<Item = Self> {
-        let volume = status.settings.as_ref().map(|settings| &settings.volume);
-        status.slots.iter().map(move |slot| Self {
-            volume: volume.cloned().unwrap_or_default(),
-            slot: slot.slot,
-            node_id: slot.node_id.clone(),
-            status: (&slot.status.clone().unwrap_or_default()).into(),
-        })
+        let volume = status.settings.as_ref().map_or("", |s| s.volume.as_str());
+        status.slots.iter().map(move |slot| Self::new(slot, volume))
     }
 }

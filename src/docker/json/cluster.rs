@@ -55,7 +55,7 @@ json_objects! {
         orchestration: Orchestration = spec.into(),
         /// Raft settings of Docker Swarm; only in Docker's API.
         raft: Option<Raft> =
-            (view == View::Api).then(|| spec.raft.as_ref().map(Raft::from).unwrap_or_default()),
+            (view == View::Api).then(|| Raft::from(&spec.raft.unwrap_or_default())),
         dispatcher: Dispatcher = Dispatcher::new(spec, view),
         #[serde(rename = "CAConfig")]
         ca_config: CaConfig = CaConfig::new(spec, view),
@@ -88,63 +88,39 @@ json_objects! {
     }
 }
 
-/// Swarm's Raft settings. They are stored for clients that read them back, but have no effect,
-/// because Skep's managers have their own timers and snapshots. 0 or an absent value means Swarm's
-/// default.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Raft {
-    snapshot_interval: u64,
-    keep_old_snapshots: u64,
-    log_entries_for_slow_followers: u64,
-    election_tick: u64,
-    heartbeat_tick: u64,
-}
+// Swarm's defaults of its Raft settings.
+const SNAPSHOT_INTERVAL: u64 = 10_000;
+const FOLLOWER_ENTRIES: u64 = 500;
+const ELECTION_TICK: u64 = 10;
+const HEARTBEAT_TICK: u64 = 1;
 
-impl From<&v1::RaftSettings> for Raft {
-    fn from(stored: &v1::RaftSettings) -> Self {
-        let default = Self::default();
-        let or = |stored, default| if stored == 0 { default } else { stored };
-        Self {
-            snapshot_interval: or(stored.snapshot_interval, default.snapshot_interval),
-            keep_old_snapshots: stored.keep_old_snapshots,
-            log_entries_for_slow_followers: or(
-                stored.log_entries_for_slow_followers,
-                default.log_entries_for_slow_followers,
-            ),
-            election_tick: or(stored.election_tick, default.election_tick),
-            heartbeat_tick: or(stored.heartbeat_tick, default.heartbeat_tick),
-        }
+json_objects! {
+    /// Swarm's Raft settings. They are stored for clients that read them back, but have no effect,
+    /// because Skep's managers have their own timers and snapshots. 0 or an absent value means
+    /// Swarm's default.
+    struct Raft from(raft: &v1::RaftSettings): Deserialize {
+        snapshot_interval: u64 =
+            none_if_default(raft.snapshot_interval).unwrap_or(SNAPSHOT_INTERVAL),
+        keep_old_snapshots: u64,
+        log_entries_for_slow_followers: u64 =
+            none_if_default(raft.log_entries_for_slow_followers).unwrap_or(FOLLOWER_ENTRIES),
+        election_tick: u64 = none_if_default(raft.election_tick).unwrap_or(ELECTION_TICK),
+        heartbeat_tick: u64 = none_if_default(raft.heartbeat_tick).unwrap_or(HEARTBEAT_TICK),
     }
 }
 
 impl Raft {
     /// Returns the Raft settings that differ from the defaults.
     fn non_default_settings(&self) -> Option<v1::RaftSettings> {
-        let default = Self::default();
         let changed = |value, default| if value == default { 0 } else { value };
+        let entries = changed(self.log_entries_for_slow_followers, FOLLOWER_ENTRIES);
         none_if_default(v1::RaftSettings {
-            snapshot_interval: changed(self.snapshot_interval, default.snapshot_interval),
+            snapshot_interval: changed(self.snapshot_interval, SNAPSHOT_INTERVAL),
             keep_old_snapshots: self.keep_old_snapshots,
-            log_entries_for_slow_followers: changed(
-                self.log_entries_for_slow_followers,
-                default.log_entries_for_slow_followers,
-            ),
-            election_tick: changed(self.election_tick, default.election_tick),
-            heartbeat_tick: changed(self.heartbeat_tick, default.heartbeat_tick),
+            log_entries_for_slow_followers: entries,
+            election_tick: changed(self.election_tick, ELECTION_TICK),
+            heartbeat_tick: changed(self.heartbeat_tick, HEARTBEAT_TICK),
         })
-    }
-}
-
-impl Default for Raft {
-    fn default() -> Self {
-        Self {
-            snapshot_interval: 10_000,
-            keep_old_snapshots: 0,
-            log_entries_for_slow_followers: 500,
-            election_tick: 10,
-            heartbeat_tick: 1,
-        }
     }
 }
 

@@ -5,8 +5,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::network::{NetworkIndex, VirtualIp, sort_addresses};
-use super::policy::parse_enum;
-use super::{ConversionError, View, is_default, none_if_default};
+use super::{ConversionError, View, is_default, none_if_default, parse_enum, parse_required_enum};
 
 json_objects! {
     /// Requested ports and name resolution.
@@ -33,9 +32,7 @@ impl EndpointSpec {
     ) -> Result<v1::EndpointSpec, ConversionError> {
         let mode = match self.mode.as_deref() {
             None | Some("") => v1::EndpointMode::Vip,
-            Some(word) => v1::EndpointMode::from_word(word).ok_or_else(|| {
-                ConversionError::invalid(format!("invalid resolution mode: {word:?}"))
-            })?,
+            Some(word) => parse_required_enum(word, "resolution mode")?,
         };
         let base = base.unwrap_or_default();
         let ports = self.ports.into_iter().map(|port| {
@@ -150,14 +147,14 @@ impl TryFrom<Port> for v1::PortConfig {
     type Error = ConversionError;
 
     fn try_from(port: Port) -> Result<Self, ConversionError> {
-        let protocol = parse_enum(&port.protocol, "port protocol")?;
-        let mode = parse_enum(&port.publish_mode, "port publish mode")?;
+        let protocol: v1::PortProtocol = parse_enum(&port.protocol, "port protocol")?;
+        let mode: v1::PortMode = parse_enum(&port.publish_mode, "port publish mode")?;
         Ok(Self {
             name: port.name,
-            protocol: protocol.unwrap_or(v1::PortProtocol::Tcp).into(),
+            protocol: protocol.into(),
             target_port: port.target_port,
             published_port: port.published_port,
-            mode: mode.unwrap_or(v1::PortMode::Ingress).into(),
+            mode: mode.into(),
             ..Self::default()
         })
     }

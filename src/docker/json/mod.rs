@@ -46,6 +46,7 @@ pub mod volume;
 
 use serde::Serialize;
 use skep_proto::human;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::Meta;
 
 pub use backup::{BackupSchedule, BackupStatus};
@@ -109,6 +110,23 @@ impl ConversionError {
     fn invalid(message: impl Into<String>) -> Self {
         Self::Invalid(message.into())
     }
+}
+
+/// Parses an enum's word; an empty text gives the default.
+fn parse_enum<T: NamedEnum + Default>(text: &str, what: &str) -> Result<T, ConversionError> {
+    let why = || format!("invalid {what}: {text:?} (expected {})", T::all_words());
+    match text {
+        "" => Ok(T::default()),
+        _ => T::from_word(text).ok_or_else(|| ConversionError::Invalid(why())),
+    }
+}
+
+/// Parses an enum's word, with Swarm's error message.
+pub(crate) fn parse_required_enum<T: NamedEnum>(
+    text: &str,
+    what: &str,
+) -> Result<T, ConversionError> {
+    T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
 }
 
 /// Version of an object, or number of a job's run, in Docker's format.

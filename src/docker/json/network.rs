@@ -138,10 +138,9 @@ impl Network {
                 id: name.to_owned(),
                 ..v1::Meta::default()
             }),
-            spec: Some(spec),
             ..v1::Network::default()
         };
-        (&network).into()
+        Self::new(&spec, &network)
     }
 
     /// Adds the standalone containers on the network, if there are any.

@@ -9,7 +9,7 @@ use skep_proto::v1;
 
 use super::cluster::TlsInfo;
 use super::placement::{Platform, ResourceAmounts};
-use super::{ConversionError, Head, View, is_default, none_if_default};
+use super::{ConversionError, Head, View, is_default, none_if_default, parse_required_enum};
 
 json_objects! {
     pub struct Node from(node: &v1::Node, tls: Option<TlsInfo>, view: View) {
@@ -105,10 +105,6 @@ impl NodeSpec {
             ..base
         })
     }
-}
-
-fn parse_required_enum<T: NamedEnum>(text: &str, what: &str) -> Result<T, ConversionError> {
-    T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
 }
 
 impl From<&v1::Node> for Node {

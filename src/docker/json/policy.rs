@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
-use super::{ConversionError, View, is_default, none_if_default};
+use super::{ConversionError, View, is_default, none_if_default, parse_enum};
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
@@ -24,9 +24,9 @@ impl RestartPolicy {
         self,
         base: Option<v1::RestartPolicy>,
     ) -> Result<v1::RestartPolicy, ConversionError> {
-        let condition = parse_enum(&self.condition, "RestartCondition")?;
+        let condition: v1::RestartCondition = parse_enum(&self.condition, "RestartCondition")?;
         Ok(v1::RestartPolicy {
-            condition: condition.unwrap_or(v1::RestartCondition::Any).into(),
+            condition: condition.into(),
             delay_ns: self.delay,
             max_attempts: self.max_attempts.unwrap_or_default(),
             window_ns: self.window.unwrap_or_default(),
@@ -88,30 +88,17 @@ impl UpdateConfig {
         self,
         base: Option<v1::UpdateConfig>,
     ) -> Result<v1::UpdateConfig, ConversionError> {
-        let action = parse_enum(&self.failure_action, "update failure action")?;
-        let order = parse_enum(&self.order, "update order")?;
+        let action: v1::FailureAction = parse_enum(&self.failure_action, "update failure action")?;
+        let order: v1::UpdateOrder = parse_enum(&self.order, "update order")?;
         Ok(v1::UpdateConfig {
             parallelism: self.parallelism,
             delay_ns: self.delay,
-            failure_action: action.unwrap_or(v1::FailureAction::Pause).into(),
+            failure_action: action.into(),
             // Docker treats 0 as unset.
             monitor_ns: self.monitor.and_then(none_if_default),
             max_failure_ratio: self.max_failure_ratio.value,
-            order: order.unwrap_or(v1::UpdateOrder::StopFirst).into(),
+            order: order.into(),
             ..base.unwrap_or_default()
         })
     }
-}
-
-/// Parses an enum's word; `None` if the text is empty.
-pub(super) fn parse_enum<T: NamedEnum>(
-    text: &str,
-    what: &str,
-) -> Result<Option<T>, ConversionError> {
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let why = || format!("invalid {what}: {text:?} (expected {})", T::all_words());
-    let value = T::from_word(text).ok_or_else(why);
-    value.map(Some).map_err(ConversionError::Invalid)
 }

@@ -73,8 +73,8 @@ impl RoundTripHints {
 
     fn from_spec(spec: &v1::ServiceSpec) -> Self {
         let text = spec.labels.get(FORM_LABEL);
-        let form = text.and_then(|text| serde_json::from_str(text).ok());
-        form.unwrap_or_default()
+        let hints = text.and_then(|text| serde_json::from_str(text).ok());
+        hints.unwrap_or_default()
     }
 
     /// Restores the details of a task template. Another client may have changed it since, so none
@@ -110,13 +110,13 @@ fn regroup_generic_resources(entries: &[Generic]) -> Vec<Generic> {
 
 /// Converts a spec for Docker's API, as its author wrote it.
 pub(super) fn service_spec_as_submitted(written: &v1::ServiceSpec) -> ServiceSpec {
-    let form = RoundTripHints::from_spec(written);
+    let hints = RoundTripHints::from_spec(written);
     let mut shown = ServiceSpec::new(written, View::Api);
     shown.labels.remove(FORM_LABEL);
-    if shown.endpoint_spec.is_none() && !form.no_endpoint {
+    if shown.endpoint_spec.is_none() && !hints.no_endpoint {
         shown.endpoint_spec = Some(EndpointSpec::new(&v1::EndpointSpec::default(), View::Api));
     }
-    shown.networks = form.apply_to_task(&mut shown.task_template);
+    shown.networks = hints.apply_to_task(&mut shown.task_template);
     shown
 }
 
@@ -138,9 +138,9 @@ mod tests {
 
     fn stored(sent: &Value) -> v1::ServiceSpec {
         let wanted: ServiceSpec = serde_json::from_value(sent.clone()).unwrap();
-        let form = RoundTripHints::new(&wanted);
+        let hints = RoundTripHints::new(&wanted);
         let mut spec = wanted.merge_onto(v1::ServiceSpec::default()).unwrap();
-        form.store_in_spec(&mut spec);
+        hints.store_in_spec(&mut spec);
         spec
     }
 
