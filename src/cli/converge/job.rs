@@ -3,15 +3,13 @@
 //! Invariant: pure (no I/O), so that tests need no swarm.
 
 use skep_proto::Error;
-use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
-use super::view::{align_labelled_rows, progress_step_for_state};
-use super::{hints, start_failures};
+use super::hints;
+use super::task::{TaskRow, align_labelled_rows};
 use crate::cli::rows::status_reason;
 use crate::ui::Progress;
-use crate::ui::progress::format_bar;
 
 /// Maximum rows shown.
 const ROWS_MAX: usize = 20;
@@ -28,27 +26,12 @@ pub struct JobProgress {
     rows: Vec<TaskRow>,
 }
 
-#[derive(Debug)]
-struct TaskRow {
-    label: String,
-    state: TaskState,
-    node: String,
-    reason: String,
-    unplaced: bool,
-    /// Error that keeps recurring before the task runs, if any.
-    never_starts: Option<String>,
-}
-
 impl JobProgress {
     /// Builds the view from a job, all its tasks and all nodes.
     pub fn new(service: &Service, tasks: &[Task], nodes: &[Node]) -> Self {
         let iteration = service.job_status.as_ref().map_or(0, |j| j.iteration);
         let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
         let run = runs.rfind(|r| r.iteration == iteration).copied();
-        let hostname = |id: &str| {
-            let node = nodes.iter().find(|n| n.id() == id);
-            node.map_or(id, Node::hostname).to_owned()
-        };
         let of_run: Vec<&Task> = tasks
             .iter()
             .filter(|t| t.job_iteration == iteration)
@@ -69,22 +52,11 @@ impl JobProgress {
                 spec.max_concurrent().min(total - completed.min(total)),
             )
         };
-        let rows = live.into_iter().take(ROWS_MAX).map(|t| TaskRow {
-            label: if t.slot == 0 {
-                hostname(&t.node_id)
-            } else {
-                format!("{}/{total}", t.slot)
-            },
-            state: t.state(),
-            node: hostname(&t.node_id),
-            reason: status_reason(t).to_owned(),
-            unplaced: t.state() <= TaskState::Pending && t.verdict.is_some(),
-            never_starts: {
-                let is_older = |o: &&&Task| !o.is_live() && o.short_name() == t.short_name();
-                let mut older: Vec<&Task> = of_run.iter().filter(is_older).copied().collect();
-                older.sort_by_key(|o| std::cmp::Reverse(o.meta().created_at_ns));
-                start_failures::start_failure_reason(t, &older)
-            },
+        let rows = live.into_iter().take(ROWS_MAX).map(|t| {
+            let is_older = |o: &&&Task| !o.is_live() && o.short_name() == t.short_name();
+            let mut older: Vec<&Task> = of_run.iter().filter(is_older).copied().collect();
+            older.sort_by_key(|o| std::cmp::Reverse(o.meta().created_at_ns));
+            TaskRow::new(t, &older, total, nodes)
         });
         Self {
             rows: rows.collect(),
@@ -183,33 +155,12 @@ impl JobProgress {
             self.rows.len(),
             self.concurrent
         ));
-        let with_bars = progress.is_interactive();
+        let bar_steps = progress.is_interactive().then_some(STEPS);
         let rows = self
             .rows
             .iter()
-            .map(|r| (r.label.as_str(), r.to_progress_line(with_bars)));
+            .map(|r| (r.label.as_str(), r.to_progress_line(bar_steps)));
         progress.set_rows(&align_labelled_rows(rows));
-    }
-}
-
-impl TaskRow {
-    fn to_progress_line(&self, with_bar: bool) -> String {
-        let word = self.state.word();
-        if !self.reason.is_empty() {
-            return if self.node.is_empty() {
-                format!("{word}: {}", self.reason)
-            } else {
-                format!("{word} on {}: {}", self.node, self.reason)
-            };
-        }
-        if with_bar {
-            format!(
-                "{word:<9} {}",
-                format_bar(progress_step_for_state(self.state), STEPS)
-            )
-        } else {
-            word.to_owned()
-        }
     }
 }
 

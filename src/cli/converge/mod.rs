@@ -4,6 +4,7 @@ mod hints;
 mod job;
 mod start_failures;
 mod stop;
+mod task;
 mod update;
 mod view;
 

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_proto::Error;
-use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointSpec, Node, NodeState, Service, Task, TaskSpec, TaskState, Template,
@@ -15,17 +14,14 @@ use skep_proto::v1::{
 
 use super::hints;
 use super::start_failures::{self, task_error};
-use crate::cli::rows::status_reason;
+use super::task::{TaskRow, align_labelled_rows};
 use crate::cli::values::or_if_empty;
 use crate::ui::Progress;
-use crate::ui::progress::format_bar;
 
 /// Maximum rows shown. If there are more slots, those that run already are left out.
 const ROWS_MAX: usize = 20;
 /// Steps of a task's progress bar until it runs.
 const STEPS: usize = 9;
-/// Width of the longest task state, in characters.
-const STATE_WIDTH: usize = 9;
 
 /// Current tasks of a service, one per slot or node.
 #[derive(Debug)]
@@ -45,17 +41,10 @@ pub struct ServiceProgress {
 
 #[derive(Debug)]
 struct SlotProgress {
-    label: String,
-    state: TaskState,
+    task: TaskRow,
     desired: TaskState,
     counts: bool,
-    reason: String,
-    /// Whether the task waits because the scheduler found no node for it.
-    unplaced: bool,
-    node: String,
     last_error: String,
-    /// Error that keeps recurring before the task runs, if any.
-    never_starts: Option<String>,
 }
 
 impl ServiceProgress {
@@ -64,7 +53,6 @@ impl ServiceProgress {
     pub fn new(service: &Service, tasks: &[Task], nodes: &[Node], any_template: bool) -> Self {
         let is_global = service.is_global();
         let node = |id: &str| nodes.iter().find(|n| n.id() == id);
-        let hostname = |id: &str| node(id).map_or(id, Node::hostname).to_owned();
         let mut by_slot: BTreeMap<(u64, String), Vec<&Task>> = BTreeMap::new();
         let counts = |task: &&Task| any_template || is_up_to_date(service, task);
         for task in tasks.iter().filter(counts) {
@@ -77,7 +65,7 @@ impl ServiceProgress {
         }
         let mut slots = Vec::new();
         let mut given_up = Vec::new();
-        for ((number, on), mut tasks) in by_slot {
+        for ((number, _), mut tasks) in by_slot {
             tasks.sort_by_key(|t| (!t.is_live(), std::cmp::Reverse(t.meta().created_at_ns)));
             let Some((current, older)) = tasks.split_first() else {
                 continue;
@@ -89,22 +77,18 @@ impl ServiceProgress {
                 continue;
             }
             let is_down = node(&current.node_id).is_some_and(|n| n.state() == NodeState::Down);
+            let mut task = TaskRow::new(current, older, service.replicas(), nodes);
+            if task.state <= TaskState::Pending {
+                // A global task has a node from the start, but is not on it yet.
+                task.node.clear();
+            }
             slots.push(SlotProgress {
-                label: if number == 0 {
-                    hostname(&on)
-                } else {
-                    format!("{number}/{}", service.replicas())
-                },
-                state: current.state(),
+                task,
                 desired: current.desired(),
                 counts: current.state() == TaskState::Running
                     && current.desired() == TaskState::Running
                     && !is_down,
-                reason: status_reason(current).to_owned(),
-                unplaced: current.state() <= TaskState::Pending && current.verdict.is_some(),
-                node: hostname(&current.node_id),
                 last_error: older.first().map_or("", |t| task_error(t)).to_owned(),
-                never_starts: start_failures::start_failure_reason(current, older),
             });
         }
         let running = slots.iter().filter(|s| s.counts).count() as u64;
@@ -137,15 +121,15 @@ impl ServiceProgress {
         if waiting.is_empty() {
             return self.lacks_nodes;
         }
-        waiting.iter().all(|s| s.unplaced)
+        waiting.iter().all(|s| s.task.unplaced)
     }
 
     /// Returns an error if every missing task keeps failing before it runs, or is not restarted.
     pub fn start_failure_error(&self, name: &str) -> Option<Error> {
         let mut missing = self.slots.iter().filter(|s| !s.counts).peekable();
-        let first = missing.peek().and_then(|s| s.never_starts.as_ref());
+        let first = missing.peek().and_then(|s| s.task.never_starts.as_ref());
         let why = first.or(self.given_up.first())?;
-        if !missing.all(|s| s.never_starts.is_some()) {
+        if !missing.all(|s| s.task.never_starts.is_some()) {
             return None;
         }
         let (running, wanted) = (self.running, self.wanted);
@@ -155,10 +139,10 @@ impl ServiceProgress {
 
     /// Returns the error for tasks that have no node.
     pub fn unschedulable_error(&self, name: &str) -> Error {
-        let unplaced: Vec<&SlotProgress> = self.slots.iter().filter(|s| s.unplaced).collect();
+        let unplaced: Vec<&SlotProgress> = self.slots.iter().filter(|s| s.task.unplaced).collect();
         let why = unplaced
             .first()
-            .map_or("no suitable node", |s| s.reason.as_str());
+            .map_or("no suitable node", |s| s.task.reason.as_str());
         let count = unplaced.len();
         let have = if count == 1 { "has" } else { "have" };
         Error::precondition(if count == 0 {
@@ -178,7 +162,7 @@ impl ServiceProgress {
             .slots
             .iter()
             .filter(|s| !s.counts)
-            .map(|s| or_if_empty(&s.reason, &s.last_error))
+            .map(|s| or_if_empty(&s.task.reason, &s.last_error))
             .find(|r| !r.is_empty())
             .map(|r| format!(": {r}"))
             .unwrap_or_default();
@@ -210,60 +194,19 @@ impl ServiceProgress {
     fn progress_rows(&self, with_bars: bool) -> BTreeMap<String, String> {
         let all = self.slots.len() <= ROWS_MAX;
         let shown = self.slots.iter().filter(|s| all || !s.counts);
-        let rows = shown.map(|slot| (slot.label.as_str(), slot.to_progress_line(with_bars)));
+        let rows = shown.map(|slot| (slot.task.label.as_str(), slot.to_progress_line(with_bars)));
         align_labelled_rows(rows.take(ROWS_MAX))
     }
 }
 
-/// Aligns the texts after their labels, under keys that keep the rows in order.
-pub(super) fn align_labelled_rows<'a>(
-    rows: impl Iterator<Item = (&'a str, String)>,
-) -> BTreeMap<String, String> {
-    let rows: Vec<_> = rows.collect();
-    let width = rows.iter().map(|(label, _)| label.chars().count()).max();
-    let width = width.unwrap_or(0);
-    let row = |(index, (label, text))| (format!("{index:04}"), format!("{label:<width$}: {text}"));
-    rows.into_iter().enumerate().map(row).collect()
-}
-
 impl SlotProgress {
     fn to_progress_line(&self, with_bar: bool) -> String {
-        if !self.reason.is_empty() {
-            return if self.state <= TaskState::Pending || self.node.is_empty() {
-                format!("{}: {}", self.state.word(), self.reason)
-            } else {
-                format!("{} on {}: {}", self.state.word(), self.node, self.reason)
-            };
-        }
-        let word = self.state.word();
-        let mut text = if with_bar {
-            format!(
-                "{word:<STATE_WIDTH$} {}",
-                format_bar(progress_step_for_state(self.state), STEPS)
-            )
-        } else {
-            word.to_owned()
-        };
-        if !self.counts && !self.last_error.is_empty() && self.desired <= TaskState::Complete {
+        let mut text = self.task.to_progress_line(with_bar.then_some(STEPS));
+        let is_retry = !self.counts && !self.last_error.is_empty();
+        if is_retry && self.task.reason.is_empty() && self.desired <= TaskState::Complete {
             text.push_str(&format!(" after {}", self.last_error));
         }
         text
-    }
-}
-
-/// Returns the step that a task has reached, out of [`STEPS`].
-pub(super) fn progress_step_for_state(state: TaskState) -> usize {
-    match state {
-        TaskState::New => 1,
-        TaskState::Pending => 3,
-        TaskState::Assigned => 4,
-        TaskState::Accepted => 5,
-        TaskState::Preparing => 6,
-        TaskState::Ready => 7,
-        TaskState::Starting => 8,
-        TaskState::Running => 9,
-        TaskState::Complete => 10,
-        _ => 0,
     }
 }
 
