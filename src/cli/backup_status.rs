@@ -12,26 +12,20 @@ pub fn format_schedule(schedule: Option<&BackupSchedule>, status: Option<&Backup
     let Some(schedule) = schedule else {
         return String::new();
     };
-    build_text(|text| write_schedule(text, schedule, &status.cloned().unwrap_or_default()))
-}
-
-/// Formats a time in whole seconds.
-fn format_time(ns: i64) -> String {
-    human::rfc3339(ns - ns.rem_euclid(1_000_000_000))
-}
-
-fn write_schedule(
-    text: &mut String,
-    schedule: &BackupSchedule,
-    status: &BackupStatus,
-) -> std::fmt::Result {
     let zone = or_if_empty(&schedule.timezone, "UTC");
     let to = match schedule.directory.as_str() {
         "" => "via the backup command".to_owned(),
         directory => format!("to {directory}"),
     };
-    writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;
-    write_backup_results(text, "  ", status)
+    build_text(|text| {
+        writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;
+        write_backup_results(text, "  ", &status.cloned().unwrap_or_default())
+    })
+}
+
+/// Formats a time in whole seconds.
+fn format_time(ns: i64) -> String {
+    human::rfc3339(ns - ns.rem_euclid(1_000_000_000))
 }
 
 /// Writes lines on the newest backup, the last failure and the next one, each after `indent`.

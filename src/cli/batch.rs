@@ -1,8 +1,8 @@
 //! Batch operations: reports each failure and continues with the next item.
 
-use skep_proto::{Code, Result};
+use skep_proto::Result;
 
-use super::{CommandResult, exit_if_failed};
+use super::{CommandResult, exit_if_failed, if_found};
 use crate::ui::Ui;
 
 /// Whether any item has failed.
@@ -26,10 +26,7 @@ impl BatchOutcome {
 
     /// Like [`Self::record`], but an object that does not exist is no failure.
     pub fn record_if_found<T>(&mut self, ui: &mut Ui, result: Result<T>) -> Option<T> {
-        match result {
-            Err(error) if error.code() == Code::NotFound => None,
-            result => self.record(ui, result),
-        }
+        self.record(ui, if_found(result)).flatten()
     }
 
     /// Returns an error if any item failed.

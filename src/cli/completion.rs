@@ -57,17 +57,8 @@ pub fn complete_node_names() -> Vec<CompletionCandidate> {
     })
 }
 
-/// Returns the names of secrets, for shell completion.
-pub fn complete_secret_names() -> Vec<CompletionCandidate> {
-    complete_file_names(Kind::Secret)
-}
-
-/// Returns the names of configs, for shell completion.
-pub fn complete_config_names() -> Vec<CompletionCandidate> {
-    complete_file_names(Kind::Config)
-}
-
-fn complete_file_names(kind: Kind) -> Vec<CompletionCandidate> {
+/// Returns the names of secrets or configs, for shell completion.
+pub fn complete_file_names(kind: Kind) -> Vec<CompletionCandidate> {
     collect_candidates(|client| async move {
         let files = StoredSecretOrConfig::list(&client, kind, Vec::new()).await?;
         Ok(files.into_iter().map(|file| file.spec.name).collect())

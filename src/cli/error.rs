@@ -2,7 +2,7 @@
 
 use std::io;
 
-use skep_proto::Error;
+use skep_proto::{Code, Error};
 
 use crate::ui::Ui;
 
@@ -58,6 +58,14 @@ pub(crate) fn exit_if_failed(failed: bool) -> CommandResult {
         Err(CommandError::already_reported(Exit::Failed))
     } else {
         Ok(())
+    }
+}
+
+/// Turns the error for an object that does not exist into `None`.
+pub(crate) fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.code() == Code::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -7,7 +7,7 @@ use skep_proto::Error;
 use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState};
+use skep_proto::v1::{Explanation, Refusal, Task, TaskState};
 
 use super::rows::status_reason;
 use super::values::or_if_empty;
@@ -71,25 +71,19 @@ impl From<&Explanation> for ExplanationOutput {
     fn from(explanation: &Explanation) -> Self {
         let (service, networks) = (explanation.service.as_ref(), json::NetworkIndex::default());
         let tasks = explanation.tasks.iter();
+        let tasks = tasks.map(|t| json::Task::new(t, service, &networks));
+        let problems = explanation.problems.iter().map(|p| ProblemOutput {
+            about: p.about.clone(),
+            what: p.what.clone(),
+            notes: p.notes.clone(),
+        });
         Self {
             headline: explanation.headline.clone(),
             desired: explanation.desired,
             running: explanation.running,
             notes: explanation.notes.clone(),
-            tasks: tasks
-                .map(|t| json::Task::new(t, service, &networks))
-                .collect(),
-            problems: explanation.problems.iter().map(Into::into).collect(),
-        }
-    }
-}
-
-impl From<&Problem> for ProblemOutput {
-    fn from(problem: &Problem) -> Self {
-        Self {
-            about: problem.about.clone(),
-            what: problem.what.clone(),
-            notes: problem.notes.clone(),
+            tasks: tasks.collect(),
+            problems: problems.collect(),
         }
     }
 }
@@ -187,8 +181,7 @@ fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::Filter;
-    use skep_proto::v1::Verdict;
+    use skep_proto::v1::{Filter, Problem, Verdict};
 
     use super::*;
     use crate::cli::rows::tests::{NOW, node, service, task};

@@ -54,8 +54,8 @@ use tokio::runtime::Builder;
 
 #[cfg(not(feature = "daemon"))]
 use client_only::{daemon, docker_socket};
-use error::exit_if_failed;
 pub use error::{CommandError, CommandResult, Exit};
+use error::{exit_if_failed, if_found};
 pub use session::{Connection, Session};
 
 #[cfg(feature = "daemon")]

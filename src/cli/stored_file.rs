@@ -2,7 +2,8 @@
 
 use skep_client::Client;
 use skep_proto::Result;
-use skep_proto::v1::{FileSpec, FilterTerm, Kind, Meta, Object, object};
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{FileSpec, FilterTerm, Kind, Meta, Object, UpdateFile, object};
 
 /// A secret or config, as returned by a manager.
 #[derive(Debug, Clone, Default)]
@@ -18,6 +19,18 @@ impl StoredSecretOrConfig {
     pub async fn list(client: &Client, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Self>> {
         let objects = client.list(kind, filters).await?;
         Ok(objects.iter().filter_map(Self::from_object).collect())
+    }
+
+    /// Returns the write that replaces this version's spec. With `keep_services`, services keep the
+    /// old content until their own update.
+    pub fn update_request(&self, kind: Kind, spec: FileSpec, keep_services: bool) -> Verb {
+        Verb::UpdateFile(UpdateFile {
+            kind: kind.into(),
+            reference: self.meta.id.clone(),
+            version: self.meta.version,
+            spec: Some(spec),
+            keep_services,
+        })
     }
 
     /// Returns the object if it is a secret or config, else `None`.

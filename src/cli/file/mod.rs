@@ -24,7 +24,9 @@ pub trait SecretOrConfigKind: Debug + Clone + Copy + Send + Sync + 'static {
     /// Word for the kind in messages.
     const WORD: &'static str;
     /// Returns names for shell completion.
-    fn complete_names() -> Vec<CompletionCandidate>;
+    fn complete_names() -> Vec<CompletionCandidate> {
+        completion::complete_file_names(Self::KIND)
+    }
 }
 
 /// Secrets.
@@ -34,9 +36,6 @@ pub struct SecretKind;
 impl SecretOrConfigKind for SecretKind {
     const KIND: Kind = Kind::Secret;
     const WORD: &'static str = "secret";
-    fn complete_names() -> Vec<CompletionCandidate> {
-        completion::complete_secret_names()
-    }
 }
 
 /// Configs.
@@ -46,9 +45,6 @@ pub struct ConfigKind;
 impl SecretOrConfigKind for ConfigKind {
     const KIND: Kind = Kind::Config;
     const WORD: &'static str = "config";
-    fn complete_names() -> Vec<CompletionCandidate> {
-        completion::complete_config_names()
-    }
 }
 
 #[derive(Debug, clap::Subcommand)]

@@ -7,8 +7,7 @@ use clap_complete::ArgValueCandidates;
 use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::Error;
 use skep_proto::objects::Identified;
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{FileSpec, UpdateFile};
+use skep_proto::v1::FileSpec;
 
 use super::{SecretOrConfigKind, StoredSecretOrConfig, data};
 use crate::cli::converge::{WaitFlags, wait_for_convergence};
@@ -77,15 +76,8 @@ pub async fn run<K: SecretOrConfigKind>(
         }
     }
     let spec = updated_spec(&args, &found.spec, data);
-    let response = client
-        .write(Verb::UpdateFile(UpdateFile {
-            kind: K::KIND.into(),
-            reference: found.meta.id.clone(),
-            version: found.meta.version,
-            spec: Some(spec),
-            keep_services: args.keep_services,
-        }))
-        .await?;
+    let verb = found.update_request(K::KIND, spec, args.keep_services);
+    let response = client.write(verb).await?;
     ui.write_line(&response.id)?;
     ui.print_warnings(&response.warnings);
     if response.related.is_empty() {

@@ -2,7 +2,7 @@
 
 use super::{list_node_images, short_image_id};
 use crate::cli::{CommandResult, Session};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 
 /// Show which nodes have an image and which lack it
@@ -16,24 +16,19 @@ pub struct Args {
     format: Option<String>,
 }
 
-const COLUMNS: &[Column] = &[
-    Column::visible("Node", "NODE"),
-    Column::visible("State", "STATE"),
-    Column::visible("ID", "IMAGE ID"),
-    Column::visible("Error", "ERROR"),
-];
-
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut listing = Listing::new(COLUMNS);
-    for node in list_node_images(&client, &args.image).await? {
-        let (state, id) = match node.images.first() {
-            Some(image) => ("has it", short_image_id(&image.image_id)),
-            None if node.error.is_empty() => ("lacks it", String::new()),
-            None => ("unknown", String::new()),
-        };
-        listing.push(vec![node.hostname, state.to_owned(), id, node.error]);
-    }
-    ui.write_text(&listing.render(args.format.as_deref())?)?;
-    Ok(())
+    let nodes = list_node_images(&client, &args.image).await?;
+    let table = Table::new(&nodes)
+        .visible("Node", "NODE", |node| &node.hostname)
+        .visible("State", "STATE", |node| match node.images.first() {
+            Some(_) => "has it",
+            None if node.error.is_empty() => "lacks it",
+            None => "unknown",
+        })
+        .visible("ID", "IMAGE ID", |node| {
+            short_image_id(node.images.first().map_or("", |image| &image.image_id))
+        })
+        .visible("Error", "ERROR", |node| &node.error);
+    Ok(ui.write_text(&table.render(args.format.as_deref())?)?)
 }

@@ -6,12 +6,10 @@ use skep_compose::parse::{self, HostEntry, KeyValuePair, PortSpec, Ulimit};
 use skep_compose::variables::{EnvFileDialect, EnvFileParser};
 use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
+use skep_proto::v1::{CreateService, Device, FileReference, Mount, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use super::flags::{
-    CommonFlags, PlacementLists, SecretConfigFlags, container_mut, networks, order, task_mut,
-};
+use super::flags::{CommonFlags, PlacementLists, container_mut, networks, order, task_mut};
 use super::image::ImagePinningFlags;
 use super::plan::DryRunFlags;
 use super::{plan, registry};
@@ -124,8 +122,13 @@ pub struct ListFlags {
     /// Ulimit such as nofile=1024:65536 (can be repeated)
     #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::parse_ulimit)]
     ulimit: Vec<Ulimit>,
-    #[command(flatten)]
-    files: SecretConfigFlags,
+    /// Secret to mount below /run/secrets, by name or as
+    /// source=key,target=tls.key,uid=0,gid=0,mode=0400 (can be repeated)
+    #[arg(long, value_name = "SECRET", value_parser = parse::parse_file_reference)]
+    secret: Vec<FileReference>,
+    /// Config, by name or as source=site,target=/etc/site.conf,mode=0440 (can be repeated)
+    #[arg(long, value_name = "CONFIG", value_parser = parse::parse_file_reference)]
+    config: Vec<FileReference>,
     #[command(flatten)]
     placement: PlacementLists,
 }
@@ -153,7 +156,8 @@ impl ListFlags {
             parse::capabilities::normalize_capabilities(&self.cap_add, &self.cap_drop);
         container.sysctls = self.sysctl.into_iter().collect();
         container.ulimits = self.ulimit;
-        self.files.apply(container);
+        container.secrets = self.secret;
+        container.configs = self.config;
         if !(self.dns.is_empty() && self.dns_search.is_empty() && self.dns_option.is_empty()) {
             let dns = container.dns.get_or_insert_default();
             dns.nameservers = self.dns.iter().map(ToString::to_string).collect();

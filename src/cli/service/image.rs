@@ -27,11 +27,10 @@ pub struct ImagePinningFlags {
 
 impl ImagePinningFlags {
     /// Creates the settings from the flags of a stack, which have no `--build`.
-    pub fn new(image_from_here: bool, no_resolve_image: bool) -> Self {
+    pub fn for_stack(image_from_here: bool) -> Self {
         Self {
             image_from_here,
-            build: None,
-            no_resolve_image,
+            ..Self::default()
         }
     }
 

@@ -5,11 +5,11 @@ use skep_client::Client;
 use skep_docker::import::volumes as import;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReplaceTask, RestartService, SetStopped, WriteResponse};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Result};
 
 use crate::cli::batch::BatchOutcome;
 use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_all_services};
-use crate::cli::{CommandResult, Session, completion};
+use crate::cli::{CommandResult, Session, completion, if_found};
 use crate::ui::Ui;
 
 /// Services to act on, and the flags for waiting.
@@ -39,8 +39,8 @@ pub struct RestartArgs {
 
 pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
     args.waiting = args.waiting.with_goal(WaitGoal::Stop);
-    let verb: RequestBuilder = |service| build_set_stopped_request(service, true);
-    apply_to_each_service(args, &[verb], ui, session).await
+    let request = |service| build_set_stopped_request(service, true);
+    apply_to_each_service(args, request, ui, session).await
 }
 
 pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -53,8 +53,8 @@ pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> Comm
             Err(error) => return Err(error.into()),
         }
     }
-    let verb: RequestBuilder = |service| build_set_stopped_request(service, false);
-    apply_to_each_service(args, &[verb], ui, session).await
+    let request = |service| build_set_stopped_request(service, false);
+    apply_to_each_service(args, request, ui, session).await
 }
 
 pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -62,38 +62,30 @@ pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> Comma
         waiting: args.waiting,
         services: args.services,
     };
-    let service: RequestBuilder = |service| Verb::RestartService(RestartService { service });
-    let task: RequestBuilder = |task| Verb::ReplaceTask(ReplaceTask { task });
-    apply_to_each_service(services, &[service, task], ui, session).await
+    let request = |service| Verb::RestartService(RestartService { service });
+    apply_to_each_service(services, request, ui, session).await
 }
 
 fn build_set_stopped_request(service: String, stopped: bool) -> Verb {
     Verb::SetStopped(SetStopped { service, stopped })
 }
 
-/// Request that a reference is turned into.
-type RequestBuilder = fn(String) -> Verb;
-
-/// Sends the first of the requests for which there is such an object.
-async fn try_requests_in_order(
-    client: &Client,
-    reference: &str,
-    requests: &[RequestBuilder],
-) -> Result<WriteResponse> {
-    let mut unknown = None;
-    for request in requests {
-        match client.write(request(reference.to_owned())).await {
-            Err(error) if error.code() == Code::NotFound => unknown = unknown.or(Some(error)),
-            done => return done,
+/// Sends a request. A restart that names no service replaces the task of that name instead.
+async fn send_request(client: &Client, verb: Verb) -> Result<WriteResponse> {
+    match (client.write(verb.clone()).await, verb) {
+        (Err(unknown), Verb::RestartService(restart)) if unknown.code() == Code::NotFound => {
+            let task = restart.service;
+            let replaced = client.write(Verb::ReplaceTask(ReplaceTask { task })).await;
+            if_found(replaced)?.ok_or(unknown)
         }
+        (result, _) => result,
     }
-    Err(unknown.unwrap_or_else(|| Error::not_found("service", reference)))
 }
 
 /// Sends all requests first, then waits for each service in turn.
 async fn apply_to_each_service(
     args: TargetServices,
-    requests: &[RequestBuilder],
+    request: impl Fn(String) -> Verb,
     ui: &mut Ui,
     session: &Session,
 ) -> CommandResult {
@@ -101,7 +93,7 @@ async fn apply_to_each_service(
     let mut asked = Vec::new();
     let mut each = BatchOutcome::default();
     for service in &args.services {
-        let result = try_requests_in_order(&client, service, requests).await;
+        let result = send_request(&client, request(service.clone())).await;
         if let Some(response) = each.record(ui, result) {
             ui.write_line(service)?;
             ui.print_warnings(&response.warnings);

@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use skep_compose::parse::{self, HostEntry, HostEntryRemoval, KeyValuePair, PortSpec, Ulimit};
 use skep_proto::names::NamedEnum;
-use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
+use skep_proto::v1::{Device, FileReference, Mount, PortConfig, ServiceSpec};
 
-use super::flags::{
-    PlacementChanges, SecretConfigUpdateFlags, add_or_replace, alone, container_mut, task_mut,
-    update_list,
-};
+use super::flags::{PlacementChanges, add_or_replace, alone, container_mut, task_mut, update_list};
 use crate::cli::values::or_if_empty;
 
 /// Flags that add to lists and remove from them.
@@ -110,8 +107,18 @@ pub struct ListFlags {
     ulimit_rm: Vec<String>,
     #[command(flatten)]
     placement: PlacementChanges,
-    #[command(flatten)]
-    files: SecretConfigUpdateFlags,
+    /// Add a secret, or update the one at its target (can be repeated)
+    #[arg(long, value_name = "SECRET", value_parser = parse::parse_file_reference)]
+    secret_add: Vec<FileReference>,
+    /// Remove a secret by name (can be repeated)
+    #[arg(long, value_name = "NAME")]
+    secret_rm: Vec<String>,
+    /// Add a config, or update the one at its target (can be repeated)
+    #[arg(long, value_name = "CONFIG", value_parser = parse::parse_file_reference)]
+    config_add: Vec<FileReference>,
+    /// Remove a config by name (can be repeated)
+    #[arg(long, value_name = "NAME")]
+    config_rm: Vec<String>,
 }
 
 impl ListFlags {
@@ -126,7 +133,8 @@ impl ListFlags {
         }
         self.placement.apply(task);
         let c = container_mut(spec);
-        self.files.apply(c);
+        update_file_references(&mut c.secrets, &self.secret_add, &self.secret_rm);
+        update_file_references(&mut c.configs, &self.config_add, &self.config_rm);
         update_map(
             &mut c.labels,
             &self.container_label_add,
@@ -179,14 +187,7 @@ impl ListFlags {
             };
             (text, lists)
         }));
-        let of_files = self.files.split_removal_flags().into_iter();
-        all.extend(of_files.map(|(text, files)| {
-            let lists = Self {
-                files,
-                ..Self::default()
-            };
-            (text, lists)
-        }));
+        all.extend(alone!(self: secret_rm, config_rm));
         all
     }
 
@@ -253,4 +254,29 @@ fn update_list_by_key<T: Clone>(
 ) {
     items.retain(|item| !rm.iter().any(|r| r == key(item)));
     add_or_replace(items, add, key);
+}
+
+fn update_file_references(files: &mut Vec<FileReference>, add: &[FileReference], rm: &[String]) {
+    files.retain(|file| {
+        !rm.iter()
+            .any(|name| name.eq_ignore_ascii_case(&file.name) || *name == file.id)
+    });
+    add_or_replace(files, add, |file| &file.target);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_file_replaces_the_one_at_its_target() {
+        let file = |name: &str, target: &str| FileReference {
+            name: name.into(),
+            target: target.into(),
+            ..FileReference::default()
+        };
+        let mut files = vec![file("a", "a"), file("b", "x"), file("b", "y")];
+        update_file_references(&mut files, &[file("c", "a"), file("d", "d")], &["B".into()]);
+        assert_eq!(files, [file("c", "a"), file("d", "d")]);
+    }
 }

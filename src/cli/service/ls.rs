@@ -172,11 +172,8 @@ fn format_replicas(service: &Service, count: TaskCounts, next_from_ns: Option<i6
     } else {
         service.replicas()
     };
-    let max = service
-        .spec
-        .as_ref()
-        .and_then(|s| s.task.as_ref()?.placement.as_ref())
-        .map_or(0, |p| p.max_replicas);
+    let placement = service.spec.as_ref().and_then(|spec| spec.placement());
+    let max = placement.map_or(0, |p| p.max_replicas);
     let mut text = format!("{}/{wanted}", count.running);
     if service.is_stopped() {
         text.push_str(" (stopped)");

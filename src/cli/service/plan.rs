@@ -6,7 +6,7 @@ use skep_docker::json;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
+use skep_proto::v1::{PlanResponse, PlannedTask, Refusal};
 
 use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit, inspect};
@@ -174,59 +174,41 @@ struct NodeRejectionOutput {
 
 impl From<&PlanResponse> for PlanOutput {
     fn from(plan: &PlanResponse) -> Self {
+        let fields = plan.fields.iter().map(|f| FieldChangeOutput {
+            path: f.path.clone(),
+            before: f.before.clone(),
+            after: f.after.clone(),
+        });
+        let tasks = plan.tasks.iter().map(|t| TaskChangeOutput {
+            name: t.name.clone(),
+            action: t.action().word(),
+            from: t.from_node.clone(),
+            to: t.to_node.clone(),
+            when: t.reason.clone(),
+        });
+        let rejection = |r: &Refusal| NodeRejectionOutput {
+            filter: json::filter_name(r.filter()),
+            nodes: r.nodes,
+            reason: r.reason.clone(),
+            nearest: r.nearest.clone(),
+            missing: r.missing.clone(),
+            remedy: r.remedy.clone(),
+        };
+        let verdicts = plan.verdicts.iter().map(|v| SchedulingVerdictOutput {
+            summary: v.summary.clone(),
+            refusals: v.refusals.iter().map(rejection).collect(),
+        });
         Self {
             service: service_name(plan).to_owned(),
             action: action_name(plan),
             world_version: plan.world_version,
             service_version: plan.service_version,
-            fields: plan
-                .fields
-                .iter()
-                .map(|f| FieldChangeOutput {
-                    path: f.path.clone(),
-                    before: f.before.clone(),
-                    after: f.after.clone(),
-                })
-                .collect(),
-            tasks: plan
-                .tasks
-                .iter()
-                .map(|t| TaskChangeOutput {
-                    name: t.name.clone(),
-                    action: t.action().word(),
-                    from: t.from_node.clone(),
-                    to: t.to_node.clone(),
-                    when: t.reason.clone(),
-                })
-                .collect(),
+            fields: fields.collect(),
+            tasks: tasks.collect(),
             rolling: plan.rolling,
             unplaced: plan.unplaced,
-            verdicts: plan
-                .verdicts
-                .iter()
-                .map(SchedulingVerdictOutput::from)
-                .collect(),
+            verdicts: verdicts.collect(),
             warnings: plan.warnings.clone(),
-        }
-    }
-}
-
-impl From<&Verdict> for SchedulingVerdictOutput {
-    fn from(verdict: &Verdict) -> Self {
-        Self {
-            summary: verdict.summary.clone(),
-            refusals: verdict
-                .refusals
-                .iter()
-                .map(|r| NodeRejectionOutput {
-                    filter: json::filter_name(r.filter()),
-                    nodes: r.nodes,
-                    reason: r.reason.clone(),
-                    nearest: r.nearest.clone(),
-                    missing: r.missing.clone(),
-                    remedy: r.remedy.clone(),
-                })
-                .collect(),
         }
     }
 }
@@ -333,7 +315,7 @@ fn write_task_changes(text: &mut String, plan: &PlanResponse) {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::FieldDiff;
+    use skep_proto::v1::{FieldDiff, Verdict};
 
     use super::*;
     use crate::cli::rows::tests::service;

@@ -124,10 +124,9 @@ fn unmatched_removal_warnings(args: &Args, spec: &ServiceSpec) -> Result<Vec<Str
             return;
         }
         let mut warning = format!("{text}: nothing to remove");
-        let open = spec.endpoint.iter().flat_map(|e| &e.ports).cloned();
-        let open: Vec<_> = open.collect();
+        let open = spec.ports();
         if text.starts_with("--publish-rm") && !open.is_empty() {
-            warning.push_str(&format!("; published ports: {}", format_ports(&open)));
+            warning.push_str(&format!("; published ports: {}", format_ports(open)));
         }
         missed.push(warning);
     };

@@ -11,11 +11,10 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     ContainerSpec, CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment,
-    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, UpdateFile,
-    UpdateService,
+    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, UpdateService,
 };
 
-use super::deployed::{DeployedStack, FILES};
+use super::deployed::DeployedStack;
 use crate::cli::CommandError;
 use crate::cli::rows::image_has_name;
 use crate::cli::service::flags::task_mut;
@@ -94,25 +93,15 @@ pub fn remove_internal_dependency_warnings(stack: &Stack, warnings: &mut Vec<Str
     });
 }
 
-/// Creates or updates a secret or config. With `keep_services`, services keep the old content until
-/// their own update, so that they roll only once.
-pub fn build_file_upsert(
-    file: &DesiredFile,
-    now: Option<&StoredSecretOrConfig>,
-    keep_services: bool,
-) -> Verb {
+/// Creates or updates a secret or config. Services keep the old content until their own update, so
+/// that they roll only once.
+pub fn build_file_upsert(file: &DesiredFile, now: Option<&StoredSecretOrConfig>) -> Verb {
     match now {
         None => Verb::CreateFile(CreateFile {
             kind: file.kind.into(),
             spec: Some(file.spec.clone()),
         }),
-        Some(now) => Verb::UpdateFile(UpdateFile {
-            kind: file.kind.into(),
-            reference: now.meta.id.clone(),
-            version: now.meta.version,
-            spec: Some(file.spec.clone()),
-            keep_services,
-        }),
+        Some(now) => now.update_request(file.kind, file.spec.clone(), true),
     }
 }
 
@@ -152,16 +141,6 @@ pub fn remove_network_request(network: &Network) -> Verb {
     })
 }
 
-/// Returns the stack's networks that no service of the file uses.
-pub fn orphaned_networks<'a>(
-    stack: &'a Stack,
-    present: &'a DeployedStack,
-) -> impl Iterator<Item = &'a Network> {
-    let kept: BTreeSet<&str> = stack.networks.iter().map(|n| n.name.as_str()).collect();
-    let networks = present.networks.values();
-    networks.filter(move |network| !kept.contains(network.name()))
-}
-
 /// Removes a service.
 pub fn remove_service_request(service: &Service) -> Verb {
     Verb::RemoveService(RemoveService {
@@ -169,38 +148,23 @@ pub fn remove_service_request(service: &Service) -> Verb {
     })
 }
 
-/// Removes a secret or config.
-pub fn remove_file_request(kind: Kind, file: &StoredSecretOrConfig) -> Verb {
-    Verb::RemoveFile(RemoveFile {
-        kind: kind.into(),
-        reference: file.meta.id.clone(),
-    })
-}
-
-/// Returns the stack's services that are not in the file.
-pub fn orphaned_services<'a>(
-    stack: &'a Stack,
-    present: &'a DeployedStack,
-) -> impl Iterator<Item = &'a Service> {
-    let kept: BTreeSet<&str> = stack.services.iter().map(|s| &*s.spec.name).collect();
-    let services = present.services.values();
-    services.filter(move |service| !kept.contains(service.name()))
-}
-
-/// Returns the stack's secrets and configs that are not in the file.
-pub fn orphaned_secrets_and_configs<'a>(
-    stack: &Stack,
-    present: &'a DeployedStack,
-) -> Vec<(Kind, &'a StoredSecretOrConfig)> {
-    let mut surplus = Vec::new();
-    for kind in FILES {
-        let of_kind = stack.files.iter().filter(|f| f.kind == kind);
-        let kept: BTreeSet<&str> = of_kind.map(|f| f.spec.name.as_str()).collect();
-        let files = present.secrets_or_configs(kind).values();
-        let gone = files.filter(|f| !kept.contains(f.spec.name.as_str()));
-        surplus.extend(gone.map(|file| (kind, file)));
+/// Returns the writes that remove all secrets, configs and networks, in that order, each with its
+/// object: `network shop_default`.
+pub fn file_and_network_removals(objects: &DeployedStack) -> Vec<(String, Verb)> {
+    let mut removals = Vec::new();
+    for kind in [Kind::Secret, Kind::Config] {
+        for (name, file) in objects.secrets_or_configs(kind) {
+            let verb = Verb::RemoveFile(RemoveFile {
+                kind: kind.into(),
+                reference: file.meta.id.clone(),
+            });
+            removals.push((format!("{} {name}", kind.word()), verb));
+        }
     }
-    surplus
+    for (name, network) in &objects.networks {
+        removals.push((format!("network {name}"), remove_network_request(network)));
+    }
+    removals
 }
 
 /// Removes a service's references to the networks, secrets and configs that `is_new` selects.
@@ -271,13 +235,9 @@ pub async fn print_deploy_plan(
             changes.push(format!("{} {name}: {what}", file.kind.word()));
         }
     }
-    if prune {
-        for (kind, file) in orphaned_secrets_and_configs(stack, &present) {
-            changes.push(format!("{} {}: remove", kind.word(), file.spec.name));
-        }
-        for network in orphaned_networks(stack, &present) {
-            changes.push(format!("network {}: remove", network.name()));
-        }
+    let orphans = prune.then(|| present.orphans(stack));
+    for (object, _) in orphans.iter().flat_map(file_and_network_removals) {
+        changes.push(format!("{object}: remove"));
     }
     let mut outcome = if changes.is_empty() {
         plan::DryRunOutcome::Nothing
@@ -295,9 +255,8 @@ pub async fn print_deploy_plan(
         remove_references(&mut spec, |kind, name| new.contains(&(kind, name)));
         // A service that scales to zero would be refused without a network to be woken on.
         let sleeps = spec.scaling.as_ref().is_some_and(|s| s.min == 0);
-        let has_ports = spec.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
         let lost_networks = had_networks && spec.task.iter().all(|task| task.networks.is_empty());
-        let has_stand_in = sleeps && !has_ports && lost_networks;
+        let has_stand_in = sleeps && spec.ports().is_empty() && lost_networks;
         if has_stand_in {
             task_mut(&mut spec).networks.push(NetworkAttachment {
                 network: STAND_IN.to_owned(),
@@ -318,11 +277,9 @@ pub async fn print_deploy_plan(
         }
         outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
-    if prune {
-        for service in orphaned_services(stack, &present) {
-            let plan = plan::request_plan(client, remove_service_request(service)).await?;
-            outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
-        }
+    for service in orphans.iter().flat_map(|orphans| orphans.services.values()) {
+        let plan = plan::request_plan(client, remove_service_request(service)).await?;
+        outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
     if !hidden.is_empty() {
         ui.hint(&format!(

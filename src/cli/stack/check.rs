@@ -53,7 +53,7 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
             // Truncates content beyond the limit, because references need only the object to exist.
             None => file.spec.data.truncate(1),
         }
-        writes.push((about, apply::build_file_upsert(&file, now, true)));
+        writes.push((about, apply::build_file_upsert(&file, now)));
     }
     for service in &stack.services {
         let name = &service.spec.name;

@@ -95,7 +95,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let renewed = deploy_secrets_and_configs(ui, &client, &stack, &present).await?;
     let changed = deploy_services(ui, &client, &stack, &present).await?;
     if args.prune {
-        prune_orphans(ui, &client, &stack, &present).await?;
+        prune_orphans(ui, &client, &present.orphans(&stack)).await?;
     }
     update_dependent_services(ui, &client, renewed).await?;
     wait_for_services(ui, &client, &changed, &args.waiting).await
@@ -149,7 +149,7 @@ async fn resolve_images(
                 unresolved.push(UnresolvedImage {
                     service: index,
                     container: name,
-                    pinning: ImagePinningFlags::new(from_here, false),
+                    pinning: ImagePinningFlags::for_stack(from_here),
                 });
             }
         }
@@ -226,9 +226,7 @@ async fn deploy_secrets_and_configs<'a>(
         let word = file.kind.word();
         let name = &file.spec.name;
         let now = present.secrets_or_configs(file.kind).get(name);
-        let response = client
-            .write(apply::build_file_upsert(file, now, true))
-            .await?;
+        let response = client.write(apply::build_file_upsert(file, now)).await?;
         ui.print_warnings(&response.warnings);
         let after = response
             .object
@@ -312,26 +310,15 @@ async fn deploy_services(
     Ok(changed)
 }
 
-async fn prune_orphans(
-    ui: &mut Ui,
-    client: &Client,
-    stack: &Stack,
-    present: &DeployedStack,
-) -> CommandResult {
+async fn prune_orphans(ui: &mut Ui, client: &Client, orphans: &DeployedStack) -> CommandResult {
     let mut each = BatchOutcome::default();
-    for service in apply::orphaned_services(stack, present) {
+    for service in orphans.services.values() {
         ui.write_line(&format!("Removing service {}", service.name()))?;
         client.write(apply::remove_service_request(service)).await?;
     }
-    for (kind, file) in apply::orphaned_secrets_and_configs(stack, present) {
-        ui.write_line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
-        // Fails if a service outside the stack uses the secret or config.
-        let verb = apply::remove_file_request(kind, file);
-        each.record(ui, client.write(verb).await);
-    }
-    for network in apply::orphaned_networks(stack, present) {
-        ui.write_line(&format!("Removing network {}", network.name()))?;
-        let verb = apply::remove_network_request(network);
+    for (object, verb) in apply::file_and_network_removals(orphans) {
+        ui.write_line(&format!("Removing {object}"))?;
+        // Fails if a service outside the stack uses the object.
         each.record(ui, client.write(verb).await);
     }
     each.finish()
@@ -344,9 +331,8 @@ async fn update_dependent_services(
     renewed: Vec<(&DesiredFile, StoredSecretOrConfig)>,
 ) -> CommandResult {
     for (file, now) in renewed {
-        let response = client
-            .write(apply::build_file_upsert(file, Some(&now), false))
-            .await?;
+        let verb = now.update_request(file.kind, file.spec.clone(), false);
+        let response = client.write(verb).await?;
         if !response.related.is_empty() {
             ui.status(&format!("updates {}", response.related.join(", ")));
         }

@@ -6,15 +6,13 @@ use skep_client::{Client, filter_term};
 use skep_compose::{NAMESPACE, Stack};
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
+use crate::cli::if_found;
 use crate::cli::stored_file::StoredSecretOrConfig;
 
-/// Secrets and configs, in the order of their removal.
-pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];
-
 /// Services, networks, secrets and configs by their names.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct DeployedStack {
     pub services: BTreeMap<String, Service>,
     pub secrets: BTreeMap<String, StoredSecretOrConfig>,
@@ -62,6 +60,24 @@ impl DeployedStack {
         }
     }
 
+    /// Returns the objects that `stack` no longer has.
+    pub fn orphans(&self, stack: &Stack) -> Self {
+        let mut orphans = self.clone();
+        for service in &stack.services {
+            orphans.services.remove(&service.spec.name);
+        }
+        for network in &stack.networks {
+            orphans.networks.remove(&network.name);
+        }
+        for file in &stack.files {
+            match file.kind {
+                Kind::Secret => orphans.secrets.remove(&file.spec.name),
+                _ => orphans.configs.remove(&file.spec.name),
+            };
+        }
+        orphans
+    }
+
     /// Whether the stack has no objects.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
@@ -84,14 +100,10 @@ pub async fn check_external_objects_exist(client: &Client, stack: &Stack) -> Res
                 object.map(|object| StoredSecretOrConfig::from_object(&object).unwrap_or_default());
             (file.map(|file| file.spec.name), " FILE")
         };
-        match found {
-            Ok(found) if found.eq_ignore_ascii_case(name) => {}
-            Err(error) if error.code() != Code::NotFound => return Err(error),
-            _ => {
-                return Err(Error::not_found(word, name).hint(format!(
-                    "the {word} is external; create it with skep {word} create {name}{content}"
-                )));
-            }
+        if if_found(found)?.is_none_or(|found| !found.eq_ignore_ascii_case(name)) {
+            return Err(Error::not_found(word, name).hint(format!(
+                "the {word} is external; create it with skep {word} create {name}{content}"
+            )));
         }
     }
     Ok(())

@@ -6,12 +6,11 @@ use std::time::Duration;
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
 use skep_proto::Error;
-use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use tokio::time::Instant;
 
 use super::apply;
-use super::deployed::{DeployedStack, FILES};
+use super::deployed::DeployedStack;
 use crate::cli::batch::BatchOutcome;
 use crate::cli::values::parse_duration;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
@@ -55,17 +54,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 gone.insert(service.id().to_owned());
             }
         }
-        for kind in FILES {
-            for file in present.secrets_or_configs(kind).values() {
-                ui.write_line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
-                let verb = apply::remove_file_request(kind, file);
-                each.record_if_found(ui, client.write(verb).await);
-            }
-        }
         // Networks can be removed while tasks on them are still stopping.
-        for network in present.networks.values() {
-            ui.write_line(&format!("Removing network {}", network.name()))?;
-            let verb = apply::remove_network_request(network);
+        for (object, verb) in apply::file_and_network_removals(&present) {
+            ui.write_line(&format!("Removing {object}"))?;
             each.record_if_found(ui, client.write(verb).await);
         }
     }

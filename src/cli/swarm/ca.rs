@@ -6,11 +6,12 @@ use std::time::Duration;
 use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, RootCa, RotateRootCa, UpdateCluster};
+use skep_proto::v1::{Node, NodeState, RootCa, RotateRootCa};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
 use super::unsupported;
+use super::update::update_cluster;
 use crate::cli::file::data;
 use crate::cli::values::{or_if_empty, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
@@ -59,7 +60,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         };
         if let Some(expiry_ns) = args.cert_expiry {
             // Sets the validity period first, so that the new certificates get it.
-            set_cert_expiry(&client, expiry_ns).await?;
+            let updated = update_cluster(&client, |update, spec| {
+                update.spec.insert(spec).node_cert_expiry_ns = Some(expiry_ns);
+            });
+            updated.await?;
         }
         client.write(Verb::RotateRootCa(asked)).await?;
         if args.detach {
@@ -70,9 +74,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         progress.finish();
         exchanged?;
     }
-    let cluster = client.cluster().await?;
-    let pem = root_certificate(&cluster)?;
-    ui.write_bytes(pem)?;
+    let pem = client.cluster().await?.root_ca.unwrap_or_default().cert_pem;
+    if pem.is_empty() {
+        return Err(Error::internal("the manager returned no root certificate").into());
+    }
+    ui.write_bytes(&pem)?;
     if !pem.ends_with(b"\n") {
         ui.write_bytes(b"\n")?;
     }
@@ -92,31 +98,6 @@ fn read_pem_file(flag: &str, file: Option<&Path>) -> Result<Vec<u8>> {
         Some(_) => Err(failed(std::io::Error::other("the file is empty"))),
         None => Err(failed(std::io::Error::other("the file is too large"))),
     }
-}
-
-async fn set_cert_expiry(client: &Client, expiry_ns: i64) -> Result<()> {
-    let cluster = client.cluster().await?;
-    let spec = ClusterSpec {
-        node_cert_expiry_ns: Some(expiry_ns),
-        ..cluster.spec.clone().unwrap_or_default()
-    };
-    client
-        .write(Verb::UpdateCluster(UpdateCluster {
-            version: cluster.meta().version,
-            spec: Some(spec),
-            ..UpdateCluster::default()
-        }))
-        .await
-        .map(|_| ())
-}
-
-fn root_certificate(cluster: &Cluster) -> Result<&[u8]> {
-    cluster
-        .root_ca
-        .as_ref()
-        .map(|root| root.cert_pem.as_slice())
-        .filter(|pem| !pem.is_empty())
-        .ok_or_else(|| Error::internal("the manager returned no root certificate"))
 }
 
 /// Waits until no node needs the old root certificate.

@@ -8,13 +8,11 @@ use std::collections::BTreeMap;
 use skep_client::Client;
 use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::names::NamedEnum;
-use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{
-    Cluster, CreateJoinToken, LabelledToken, Node, Reachability, Role, UpdateCluster, object,
-};
+use skep_proto::v1::{Cluster, CreateJoinToken, LabelledToken, Node, Reachability, Role, object};
 use skep_proto::{Error, Result};
 
+use super::update::update_cluster;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -84,20 +82,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Returns the token of a role, which may be rotated first.
 async fn fetch_role_token(client: &Client, role: Role, rotate: bool) -> Result<String> {
-    let mut cluster = client.cluster().await?;
     if rotate {
-        client
-            .write(Verb::UpdateCluster(UpdateCluster {
-                version: cluster.meta().version,
-                spec: None,
-                rotate_worker_token: role == Role::Worker,
-                rotate_manager_token: role == Role::Manager,
-                ..UpdateCluster::default()
-            }))
-            .await?;
-        cluster = client.cluster().await?;
+        let rotated = update_cluster(client, |update, _| {
+            update.rotate_worker_token = role == Role::Worker;
+            update.rotate_manager_token = role == Role::Manager;
+        });
+        rotated.await?;
     }
-    let tokens = cluster.join_tokens.unwrap_or_default();
+    let tokens = client.cluster().await?.join_tokens.unwrap_or_default();
     let token = match role {
         Role::Worker => tokens.worker,
         Role::Manager => tokens.manager,

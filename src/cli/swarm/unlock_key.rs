@@ -1,10 +1,8 @@
 //! `skep swarm unlock-key`
 
 use skep_proto::Error;
-use skep_proto::objects::Identified;
-use skep_proto::v1::UpdateCluster;
-use skep_proto::v1::write_request::Verb;
 
+use super::update::update_cluster;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -22,14 +20,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.rotate {
-        let cluster = client.cluster().await?;
-        client
-            .write(Verb::UpdateCluster(UpdateCluster {
-                version: cluster.meta().version,
-                rotate_unlock_key: true,
-                ..UpdateCluster::default()
-            }))
-            .await?;
+        update_cluster(&client, |update, _| update.rotate_unlock_key = true).await?;
     }
     let key = client.unlock_key().await?;
     if key.is_empty() {

@@ -1,10 +1,11 @@
 //! `skep swarm update`
 
+use skep_client::Client;
 use skep_compose::parse::{self, KeyValuePair};
-use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{ClusterSpec, PlacementStrategy, UpdateCluster};
+use skep_proto::v1::{ClusterSpec, PlacementStrategy, UpdateCluster, WriteResponse};
+use skep_proto::{Error, Result};
 
 use super::schedule::BackupFlags;
 use super::{unlock_key, unsupported};
@@ -106,6 +107,20 @@ pub struct Args {
     settings: Settings,
 }
 
+/// Updates the swarm's current version. `edit` fills in the request, and gets the current settings.
+pub(super) async fn update_cluster(
+    client: &Client,
+    edit: impl FnOnce(&mut UpdateCluster, ClusterSpec),
+) -> Result<WriteResponse> {
+    let cluster = client.cluster().await?;
+    let mut update = UpdateCluster {
+        version: cluster.meta().version,
+        ..UpdateCluster::default()
+    };
+    edit(&mut update, cluster.spec.unwrap_or_default());
+    client.write(Verb::UpdateCluster(update)).await
+}
+
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.settings.is_empty() {
         return Err(CommandError::usage(
@@ -114,18 +129,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     let client = session.client().await?;
-    let cluster = client.cluster().await?;
-    let mut spec = cluster.spec.clone().unwrap_or_default();
-    let was_locked = spec.autolock;
-    args.settings.apply(&mut spec);
-    let locks = spec.autolock && !was_locked;
-    let response = client
-        .write(Verb::UpdateCluster(UpdateCluster {
-            version: cluster.meta().version,
-            spec: Some(spec),
-            ..UpdateCluster::default()
-        }))
-        .await?;
+    let mut locks = false;
+    let updated = update_cluster(&client, |update, old| {
+        let spec = update.spec.insert(old.clone());
+        args.settings.apply(spec);
+        locks = spec.autolock && !old.autolock;
+    });
+    let response = updated.await?;
     ui.print_warnings(&response.warnings);
     ui.write_line("Swarm updated.")?;
     args.settings.backups.test_destination(ui, &client).await;

@@ -22,10 +22,10 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
 
-use super::restore::{RestoreTarget, upload_backup};
+use super::restore::{RestoreTarget, upload_backup, with_default_hint};
 use crate::backup::{BackupInput, DecryptedContent, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
-use crate::cli::{CommandResult, Session, completion};
+use crate::cli::{CommandResult, Session, completion, if_found};
 use crate::ui::Ui;
 
 /// Maximum time without data from the manager that has the backup.
@@ -168,15 +168,8 @@ async fn restore_backup_to_node(
         written = upload_backup(client, &target, &mut care, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
-    written.map_err(|error| {
-        if error.hint.is_empty() {
-            error.hint(format!(
-                "volume {name} was not recovered; you can run the command again"
-            ))
-        } else {
-            error
-        }
-    })?;
+    let hint = format!("volume {name} was not recovered; you can run the command again");
+    written.map_err(|error| with_default_hint(error, hint))?;
     Ok(target.node_id)
 }
 
@@ -311,13 +304,8 @@ async fn list_tasks_using_volume(client: &Client, record: &SwarmVolume) -> Resul
     if record.service_id.is_empty() {
         return Ok(Vec::new());
     }
-    let mut tasks = match client
-        .tasks(vec![filter_term("service", &record.service_id)])
-        .await
-    {
-        Err(error) if error.code() == Code::NotFound => Vec::new(),
-        tasks => tasks?,
-    };
+    let of_service = vec![filter_term("service", &record.service_id)];
+    let mut tasks = if_found(client.tasks(of_service).await)?.unwrap_or_default();
     tasks.retain(|task| task.volumes.contains(&record.name));
     Ok(tasks)
 }
@@ -333,11 +321,8 @@ async fn find_lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String
         let Some(copy) = record.as_ref().and_then(SwarmVolume::current_copy) else {
             continue;
         };
-        let is_there = match client.node(&copy.node_id).await {
-            Err(error) if error.code() == Code::NotFound => false,
-            node => node?.state() != NodeState::Down,
-        };
-        if copy.missing || !is_there {
+        let node = if_found(client.node(&copy.node_id).await)?;
+        if copy.missing || node.is_none_or(|node| node.state() == NodeState::Down) {
             lost.push(name.clone());
         }
     }

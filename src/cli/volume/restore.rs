@@ -54,11 +54,8 @@ pub(super) struct RestoreTarget {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = find_restore_target(
-        &client,
-        &qualify_volume_with_node(&client, &args.volume).await?,
-    )
-    .await?;
+    let reference = qualify_volume_with_node(&client, &args.volume).await?;
+    let target = find_restore_target(&client, &reference).await?;
     let input = BackupInput::open_with_kind(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
     let opener = args.open.read_decryption_key(&input, is_stdin).await?;
@@ -85,13 +82,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         register_restored_copy(ui, &client, &target).await;
     }
     let ended = care.after_copy(stderr_writer(ui)).await;
-    let bytes = written.map_err(|error| {
-        if error.hint.is_empty() {
-            error.hint(format!("volume {} is unchanged", target.name))
-        } else {
-            error
-        }
-    })?;
+    let hint = format!("volume {} is unchanged", target.name);
+    let bytes = written.map_err(|error| with_default_hint(error, hint))?;
     ended?;
     if !args.quiet {
         ui.status(&format!(
@@ -102,6 +94,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     Ok(())
+}
+
+/// Adds a hint to an error that has none.
+pub(super) fn with_default_hint(error: Error, hint: String) -> Error {
+    if error.hint.is_empty() {
+        error.hint(hint)
+    } else {
+        error
+    }
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.

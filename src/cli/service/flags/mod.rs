@@ -4,7 +4,6 @@
 mod auto_update;
 mod backup;
 mod container;
-mod files;
 mod health;
 mod host;
 pub mod job;
@@ -20,7 +19,6 @@ mod scaling;
 mod unsupported;
 
 pub use container::CommandArgv;
-pub use files::{SecretConfigFlags, SecretConfigUpdateFlags};
 pub use placement::{
     CreateFlags as PlacementLists, UpdateFlags as PlacementChanges,
     format_affinity as affinity_text,

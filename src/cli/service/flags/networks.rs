@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use skep_client::Client;
 use skep_compose::parse::{self, PortSpec};
+use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec};
-use skep_proto::{Code, Result};
 
 use super::{add_or_replace, alone};
+use crate::cli::if_found;
 
 /// Network flags of `create`.
 #[derive(Debug, Default, clap::Args)]
@@ -49,14 +50,10 @@ impl UpdateFlags {
     pub async fn resolve_names(&mut self, client: &Client) -> Result<()> {
         let added = self.network_add.iter_mut().map(|a| &mut a.network);
         for reference in added.chain(&mut self.network_rm) {
-            match client.network(reference).await {
-                Ok(network) => {
-                    let name = std::mem::replace(reference, network.id().to_owned());
-                    self.names.insert(reference.clone(), name);
-                }
-                // The name may be one of the engines' own networks; the managers validate it.
-                Err(error) if error.code() == Code::NotFound => {}
-                Err(error) => return Err(error),
+            // An unknown name may be one of the engines' own networks; the managers validate it.
+            if let Some(network) = if_found(client.network(reference).await)? {
+                let name = std::mem::replace(reference, network.id().to_owned());
+                self.names.insert(reference.clone(), name);
             }
         }
         Ok(())

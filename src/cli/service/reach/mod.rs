@@ -11,9 +11,9 @@ use skep_client::{Client, ContainerMessage, ContainerSender, ContainerStream, fi
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
-use crate::cli::{CommandError, CommandResult, Exit};
+use crate::cli::{CommandError, CommandResult, Exit, if_found};
 use crate::ui::{Ui, signals, terminal};
 
 /// Returns the size of this terminal.
@@ -79,14 +79,11 @@ async fn forward_resizes(to: ContainerSender) {
 
 /// Returns the tasks of `reference`: all of a service, or a single one.
 pub async fn fetch_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
-    match client.service(reference).await {
-        Ok(service) => {
-            let of_service = filter_term("service", service.id());
-            client.tasks(vec![of_service]).await
-        }
-        Err(error) if error.code() == Code::NotFound => Ok(vec![client.task(reference).await?]),
-        Err(error) => Err(error),
-    }
+    let Some(service) = if_found(client.service(reference).await)? else {
+        return Ok(vec![client.task(reference).await?]);
+    };
+    let of_service = filter_term("service", service.id());
+    client.tasks(vec![of_service]).await
 }
 
 /// Returns the running tasks of a service or a task. Fails if there are none.

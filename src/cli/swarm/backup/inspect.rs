@@ -47,7 +47,9 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
                 let kind = object.kind().unwrap_or_default();
                 *kinds.entry(kind).or_default() += 1;
                 if kind != Kind::Task {
-                    rows.push(BackupObjectRow::from_object(&object, kind));
+                    let meta = object.as_identified().map(|o| o.meta().clone());
+                    let (name, meta) = (display_name(&object), meta.unwrap_or_default());
+                    rows.push(BackupObjectRow { kind, name, meta });
                 }
             }
         })?;
@@ -74,17 +76,6 @@ struct BackupObjectRow {
     kind: Kind,
     name: String,
     meta: Meta,
-}
-
-impl BackupObjectRow {
-    fn from_object(object: &Object, kind: Kind) -> Self {
-        let meta = object.as_identified().map(|o| o.meta().clone());
-        Self {
-            kind,
-            name: display_name(object),
-            meta: meta.unwrap_or_default(),
-        }
-    }
 }
 
 /// Returns the name by which people refer to an object.

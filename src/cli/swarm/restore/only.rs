@@ -9,20 +9,18 @@ use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{
-    BackupHead, CreateNetwork, Kind, Object, Service, ServiceSpec, UpdateFile, object,
-};
+use skep_proto::v1::{BackupHead, CreateNetwork, Kind, Object, Service, ServiceSpec, object};
 use skep_proto::{Code, Error, Result};
 
 use super::Args;
 use super::volumes::BackedUpVolumes;
 use crate::backup::DecryptedContent;
-use crate::cli::CommandResult;
 use crate::cli::converge::wait_for_convergence;
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
 use crate::cli::stack::apply::{build_service_upsert, remove_references};
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
+use crate::cli::{CommandResult, if_found};
 use crate::ui::Ui;
 
 /// Kinds of objects that `--only` can restore, in the order of their dependencies.
@@ -84,7 +82,8 @@ pub async fn run(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
                 }
             }
             let spec = replace_ids_with_names(service, &selected);
-            let now = fetch_current_service(client, service).await?;
+            let now = if_found(client.service(service.name()).await)?;
+            let now = now.filter(|now| now.name().eq_ignore_ascii_case(service.name()));
             let mut planned = spec.clone();
             remove_references(&mut planned, |kind, name| {
                 new.contains(&(kind, name.to_owned()))
@@ -203,11 +202,7 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
         what: format!("{} {name}: {what}", kind.word()),
         verb,
     };
-    let now = match client.get(kind, &name).await {
-        Ok(now) => Some(now),
-        Err(error) if error.code() == Code::NotFound => None,
-        Err(error) => return Err(error),
-    };
+    let now = if_found(client.get(kind, &name).await)?;
     // `get` also finds objects by id prefix, so the name has to be compared.
     let now = now.filter(|now| self::display_name(now).eq_ignore_ascii_case(&name));
     if let Some(object::Object::Network(network)) = &object.object {
@@ -230,23 +225,8 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
     if kind == Kind::Config && now.spec == spec {
         return Ok(said("nothing would change", None));
     }
-    let update = UpdateFile {
-        kind: kind.into(),
-        reference: now.meta.id,
-        version: now.meta.version,
-        spec: Some(spec),
-        keep_services: false,
-    };
     let what = "update, along with the services that use it if its value differs";
-    Ok(said(what, Some(Verb::UpdateFile(update))))
-}
-
-async fn fetch_current_service(client: &Client, service: &Service) -> Result<Option<Service>> {
-    match client.service(service.name()).await {
-        Ok(now) => Ok(Some(now).filter(|now| now.name().eq_ignore_ascii_case(service.name()))),
-        Err(error) if error.code() == Code::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(said(what, Some(now.update_request(kind, spec, false))))
 }
 
 /// Returns the service's spec with names in place of ids, which may have changed since the backup.
