@@ -38,11 +38,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         nodes: args.node,
     };
     let mut images = client.images_client()?;
-    let mut news = client.call_with_timeout(images.push(request)).await?;
+    let mut updates = client.call_with_timeout(images.push(request)).await?;
     let mut nodes: BTreeMap<String, TakenImage> = BTreeMap::new();
     let mut progress = ui.progress(args.quiet);
     let ended = loop {
-        match tokio::time::timeout(IDLE_TIMEOUT, news.message()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, updates.message()).await {
             Ok(Ok(Some(pushed))) => {
                 nodes.insert(pushed.hostname, pushed.taken.unwrap_or_default());
                 let rows = nodes.iter();

@@ -35,9 +35,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 #[command(mut_arg("now", |now| now.conflicts_with_all(["before", "after", "stop", "no_encryption"])))]
 pub struct Args {
     #[command(flatten)]
-    care: Flags,
+    hooks: Flags,
     #[command(flatten)]
-    close: EncryptionFlags,
+    encryption: EncryptionFlags,
     /// Do not encrypt the backup: tar --zstd -xf FILE opens it
     #[arg(long, conflicts_with_all = ["passphrase_file", "recipient"])]
     no_encryption: bool,
@@ -87,18 +87,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ArchiveWriter::Plain(output)
     } else {
         ArchiveWriter::Sealed(Box::new(
-            args.close.into_encryption_key().await?.encrypt_to(output)?,
+            args.encryption
+                .into_encryption_key()
+                .await?
+                .encrypt_to(output)?,
         ))
     };
     let at_ns = ui.now_ns();
-    let mut care = VolumeCopyGuard::new(&client, args.care.into(), Some(held.clone()));
+    let mut guard = VolumeCopyGuard::new(&client, args.hooks.into(), Some(held.clone()));
     let written = tokio::select! {
-        written = write_archive(&client, &held, &mut care, output, &args.file, ui, args.quiet) => written,
+        written = write_archive(&client, &held, &mut guard, output, &args.file, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => {
             Err(Error::precondition("interrupted: no backup was written"))
         }
     };
-    let ended = care.after_copy(stderr_writer(ui)).await;
+    let ended = guard.after_copy(stderr_writer(ui)).await;
     let (output, bytes) = written?;
     output.finish(&args.file)?;
     if !is_stdout && held.volume.record.is_some() {
@@ -173,13 +176,13 @@ impl ArchiveWriter {
 async fn write_archive(
     client: &Client,
     held: &NodeVolume,
-    care: &mut VolumeCopyGuard<'_>,
+    guard: &mut VolumeCopyGuard<'_>,
     mut output: ArchiveWriter,
     path: &Path,
     ui: &mut Ui,
     quiet: bool,
 ) -> Result<(ArchiveWriter, i64)> {
-    care.before_copy(stderr_writer(ui)).await?;
+    guard.before_copy(stderr_writer(ui)).await?;
     let read = ReadVolume {
         name: held.volume.name.clone(),
         ..ReadVolume::default()
@@ -206,7 +209,7 @@ async fn write_archive(
     };
     let copied = tokio::select! {
         copied = copied => copied,
-        lost = care.wait_until_hold_lost() => Err(lost),
+        lost = guard.wait_until_hold_lost() => Err(lost),
     };
     shown.finish();
     copied?;

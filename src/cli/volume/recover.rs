@@ -45,7 +45,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    open: DecryptionFlags,
+    decryption: DecryptionFlags,
     /// Node to restore the volume on [default: one that may run its tasks]
     #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names))]
     to: Option<String>,
@@ -163,9 +163,9 @@ async fn restore_backup_to_node(
         held: None,
     };
     args.print_status(ui, &format!("Restoring the volume on {}.", target.node));
-    let mut care = VolumeCopyGuard::new(client, CopyHooks::default(), None);
+    let mut guard = VolumeCopyGuard::new(client, CopyHooks::default(), None);
     let written = tokio::select! {
-        written = upload_backup(client, &target, &mut care, content, ui, args.quiet) => written,
+        written = upload_backup(client, &target, &mut guard, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
     let hint = format!("volume {name} was not recovered; you can run the command again");
@@ -198,9 +198,12 @@ async fn open_backup(
         }
     };
     let is_stdin = args.file.as_deref() == Some(Path::new("-"));
-    let opener = args.open.read_decryption_key(&input, is_stdin).await?;
+    let key = args
+        .decryption
+        .read_decryption_key(&input, is_stdin)
+        .await?;
     let (origin, content) = run_blocking(move || {
-        let mut content = input.decrypt(opener.as_ref())?;
+        let mut content = input.decrypt(key.as_ref())?;
         Ok((VolumeBackupMetadata::from_content(&mut content)?, content))
     })
     .await?;

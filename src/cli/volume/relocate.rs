@@ -108,8 +108,8 @@ async fn follow_move(
     progress: &mut Progress<'_>,
     heard: &mut Instant,
 ) -> Result<VolumeMoved> {
-    let mut news = client.move_volume(request.clone()).await?;
-    while let Some(moved) = news.message().await? {
+    let mut updates = client.move_volume(request.clone()).await?;
+    while let Some(moved) = updates.message().await? {
         *heard = Instant::now();
         if moved.stage() == Stage::Done {
             return Ok(moved);

@@ -30,9 +30,9 @@ const CHUNKS_MAX: usize = 2;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    care: Flags,
+    hooks: Flags,
     #[command(flatten)]
-    open: DecryptionFlags,
+    decryption: DecryptionFlags,
     /// Print nothing but errors and warnings
     #[arg(long, short)]
     quiet: bool,
@@ -58,11 +58,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let target = find_restore_target(&client, &reference).await?;
     let input = BackupInput::open_with_kind(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
-    let opener = args.open.read_decryption_key(&input, is_stdin).await?;
-    let mut content = input.decrypt(opener.as_ref())?;
+    let key = args
+        .decryption
+        .read_decryption_key(&input, is_stdin)
+        .await?;
+    let mut content = input.decrypt(key.as_ref())?;
     VolumeBackupMetadata::from_content(&mut content)?;
-    let mut care = VolumeCopyGuard::new(&client, args.care.into(), target.held.clone());
-    if let Some(container) = care.container_left_running() {
+    let mut guard = VolumeCopyGuard::new(&client, args.hooks.into(), target.held.clone());
+    if let Some(container) = guard.container_left_running() {
         return Err(Error::precondition(format!(
             "volume {} is in use: {container} is running",
             target.name
@@ -74,14 +77,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .into());
     }
     let written = tokio::select! {
-        written = upload_backup(&client, &target, &mut care, content, ui, args.quiet) => written,
+        written = upload_backup(&client, &target, &mut guard, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
     // Before the tasks may start again.
     if written.is_ok() {
         register_restored_copy(ui, &client, &target).await;
     }
-    let ended = care.after_copy(stderr_writer(ui)).await;
+    let ended = guard.after_copy(stderr_writer(ui)).await;
     let hint = format!("volume {} is unchanged", target.name);
     let bytes = written.map_err(|error| with_default_hint(error, hint))?;
     ended?;
@@ -194,12 +197,12 @@ async fn find_restore_target(client: &Client, reference: &str) -> Result<Restore
 pub(super) async fn upload_backup(
     client: &Client,
     target: &RestoreTarget,
-    care: &mut VolumeCopyGuard<'_>,
+    guard: &mut VolumeCopyGuard<'_>,
     content: DecryptedContent,
     ui: &mut Ui,
     quiet: bool,
 ) -> Result<i64> {
-    care.before_copy(stderr_writer(ui)).await?;
+    guard.before_copy(stderr_writer(ui)).await?;
     let name = content.file_name().to_owned();
     let write = WriteVolume {
         name: target.name.clone(),
@@ -234,7 +237,7 @@ pub(super) async fn upload_backup(
     let done = tokio::select! {
         done = answered => done,
         failed = sent => failed,
-        lost = care.wait_until_hold_lost() => Err(lost),
+        lost = guard.wait_until_hold_lost() => Err(lost),
     };
     shown.finish();
     done.map_err(|error| {

@@ -44,21 +44,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         client.networks(Vec::new()),
         client.check_networks(),
     )?;
-    let scene = Topology {
+    let topology = Topology {
         services,
         tasks,
         nodes,
         networks,
         hosts,
     };
-    let sources = source::find_source_tasks(&client, &scene.nodes, &args.from).await?;
+    let sources = source::find_source_tasks(&client, &topology.nodes, &args.from).await?;
     let mut broken: Vec<PathFault> = Vec::new();
     for source in &sources {
-        let found = match scene.plan_steps(source, &asked) {
+        let found = match topology.plan_steps(source, &asked) {
             Ok(steps) => {
                 let ways = steps.iter().map(|step| step.way.clone()).collect();
                 let tried = run_probes(&client, source, TryWays { ways }).await?;
-                let (text, found) = scene.evaluate_probes(source, &steps, &tried.ways);
+                let (text, found) = topology.evaluate_probes(source, &steps, &tried.ways);
                 ui.write_text(&text)?;
                 found
             }

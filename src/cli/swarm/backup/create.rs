@@ -25,7 +25,7 @@ pub struct Args {
     #[arg(value_name = "FILE", default_value = "-", hide_default_value = true)]
     file: PathBuf,
     #[command(flatten)]
-    close: EncryptionFlags,
+    encryption: EncryptionFlags,
     #[command(flatten)]
     scheduled: super::now::Flags,
 }
@@ -50,9 +50,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = BackupOutput::create(&args.file)?;
-    let lock = args.close.into_encryption_key().await?;
+    let key = args.encryption.into_encryption_key().await?;
     let written = tokio::select! {
-        written = write_backup(&client, output, &args.file, &lock) => written?,
+        written = write_backup(&client, output, &args.file, &key) => written?,
         _ = tokio::signal::ctrl_c() => {
             return Err(Error::precondition("interrupted: no backup was written").into());
         }
@@ -75,10 +75,10 @@ async fn write_backup(
     client: &Client,
     output: BackupOutput,
     path: &Path,
-    lock: &EncryptionKey,
+    key: &EncryptionKey,
 ) -> Result<BackupSummary> {
     let mut parts = client.backup().await?;
-    let mut sealing = lock.encrypt_to(output)?;
+    let mut sealing = key.encrypt_to(output)?;
     let (mut decoder, mut written) = (Decoder::default(), BackupSummary::default());
     while let Some(part) = parts.next_part().await? {
         sealing

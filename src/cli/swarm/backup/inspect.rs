@@ -28,19 +28,19 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     #[command(flatten)]
-    open: DecryptionFlags,
+    decryption: DecryptionFlags,
 }
 
 pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let input = BackupInput::open(&args.file)?;
-    let opener = args
-        .open
+    let key = args
+        .decryption
         .read_decryption_key(&input, args.file == Path::new("-"))
         .await?;
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
     let mut kinds: BTreeMap<Kind, u64> = BTreeMap::new();
     input
-        .decrypt(opener.as_ref())?
+        .decrypt(key.as_ref())?
         .for_each_item(|item| match item {
             Item::Head(found) => head = found,
             Item::Object(object) => {

@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
-    open: DecryptionFlags,
+    decryption: DecryptionFlags,
     /// Show what would change if these objects were as in the backup: service/web, secret/db,
     /// config/NAME, network/NAME (can be repeated)
     #[arg(long, value_name = "KIND/NAME", value_delimiter = ',', value_parser = only::parse_selector,
@@ -71,8 +71,11 @@ impl Args {
     async fn open_backup(&self, may_ask: bool) -> Result<DecryptedContent> {
         let input = BackupInput::open(&self.file)?;
         let is_silent = !may_ask || self.file == Path::new("-");
-        let opener = self.open.read_decryption_key(&input, is_silent).await?;
-        input.decrypt(opener.as_ref())
+        let key = self
+            .decryption
+            .read_decryption_key(&input, is_silent)
+            .await?;
+        input.decrypt(key.as_ref())
     }
 }
 
