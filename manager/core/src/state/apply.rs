@@ -140,7 +140,7 @@ impl World {
         match &change.change {
             Some(change::Change::Put(object)) => {
                 changed.extend(self.supersede_old_revision(object, at_ns));
-                changed.extend(self.apply_put(object, at_ns));
+                changed.extend(self.put_object(Object::clone(object), Some(at_ns)));
             }
             Some(change::Change::Remove(removal)) => changed.extend(self.apply_remove(removal)),
             Some(change::Change::Task(patch)) => changed.extend(self.patch_task(patch, at_ns)),
@@ -188,23 +188,31 @@ impl World {
         Some(self.upsert_object(old))
     }
 
-    fn apply_put(&mut self, object: &Object, at_ns: i64) -> Option<ObjectChange> {
+    /// Stores an object in its typed form. With `at_ns`, the time of a transaction, it gets new
+    /// metadata; without, it keeps its own.
+    pub(super) fn put_object(&mut self, new: Object, at_ns: Option<i64>) -> Option<ObjectChange> {
         use object::Object as O;
-        Some(match object.object.as_ref()? {
-            O::Cluster(new) => self.bump_version(new.clone(), at_ns),
-            O::Node(new) => self.bump_version(new.clone(), at_ns),
-            O::Service(new) => {
-                let mut new = new.clone();
+        Some(match new.object? {
+            O::Cluster(new) => self.put_row(new, at_ns),
+            O::Node(new) => self.put_row(new, at_ns),
+            O::Service(mut new) => {
                 label_form::service_to_typed_form(&mut new);
-                self.bump_version(new, at_ns)
+                self.put_row(new, at_ns)
             }
-            O::Task(new) => self.bump_version(new.clone(), at_ns),
-            O::Secret(new) => self.bump_version(new.clone(), at_ns),
-            O::Config(new) => self.bump_version(new.clone(), at_ns),
-            O::Network(new) => self.bump_version(new.clone(), at_ns),
-            O::Volume(new) => self.bump_version(new.clone(), at_ns),
-            O::KubeObject(new) => self.bump_version(label_form::kube_object_to_config(new), at_ns),
+            O::Task(new) => self.put_row(new, at_ns),
+            O::Secret(new) => self.put_row(new, at_ns),
+            O::Config(new) => self.put_row(new, at_ns),
+            O::Network(new) => self.put_row(new, at_ns),
+            O::Volume(new) => self.put_row(new, at_ns),
+            O::KubeObject(new) => self.put_row(label_form::kube_object_to_config(&new), at_ns),
         })
+    }
+
+    fn put_row<T: TableRow>(&mut self, new: T, at_ns: Option<i64>) -> ObjectChange {
+        match at_ns {
+            Some(at_ns) => self.bump_version(new, at_ns),
+            None => self.upsert_object(new),
+        }
     }
 
     /// Stores an object with new metadata. The spec's version changes only if the spec did, or if

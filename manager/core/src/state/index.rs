@@ -16,7 +16,7 @@ use skep_proto::v1::{
 use super::file::ids_retained_by_service;
 use super::id::Id;
 use super::network::AddressBitmap;
-use super::network::attached::AttachmentIndex;
+use super::network::attached::{AttachmentIndex, is_attachable};
 use super::network::static_addresses;
 use super::service::{PublishedPort, owned_ports};
 use super::volume::{changed_volume_names, has_pending_work};
@@ -166,14 +166,14 @@ impl Index {
         }
         let id: Id = after.or(before).map_or("", |s| s.id()).into();
         let change = [before, after];
-        reindex_keys(&mut self.services_by_owner, &id, change, |s| {
+        reindex_keys(&mut self.services_by_owner, change, |s| {
             BTreeSet::from([grant_name(s.owner_stack()).to_owned()])
         });
-        reindex_keys(&mut self.services_by_file, &id, change, |s| {
+        reindex_keys(&mut self.services_by_file, change, |s| {
             let files = ids_retained_by_service(s);
             files.into_iter().map(str::to_owned).collect()
         });
-        reindex_keys(&mut self.publishers, &id, change, owned_ports);
+        reindex_keys(&mut self.publishers, change, owned_ports);
 
         let reserved = |service: &Arc<Service>| static_addresses::reserved_addresses(service);
         let old = before.map(reserved).unwrap_or_default();
@@ -239,24 +239,15 @@ impl Index {
         before: Option<&Arc<KubeObject>>,
         after: Option<&Arc<KubeObject>>,
     ) {
-        let key = |object: &KubeObject| (object.kind.clone(), object.namespace().to_owned());
-        if let Some(old) = before {
-            remove_id(&mut self.kube_objects_by_kind, &key(old), &old.id().into());
-        }
-        if let Some(new) = after {
-            insert_id(&mut self.kube_objects_by_kind, key(new), &new.id().into());
-        }
+        reindex_keys(&mut self.kube_objects_by_kind, [before, after], |object| {
+            BTreeSet::from([(object.kind.clone(), object.namespace().to_owned())])
+        });
     }
 
     pub fn reindex_network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {
-        self.attached
-            .update_network(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
-        if let Some(old) = before {
-            self.removed_networks.remove(&Id::from(old.id()));
-        }
-        if let Some(new) = after.filter(|n| n.removed) {
-            self.removed_networks.insert(new.id().into());
-        }
+        let change = [before, after];
+        reindex_members(&mut self.attached.attachable, change, is_attachable);
+        reindex_members(&mut self.removed_networks, change, |n| n.removed);
         if let Some(old) = before.filter(|n| !n.removed) {
             self.network_by_name.remove(&old.name().to_lowercase());
             if old.is_ingress() {
@@ -277,27 +268,15 @@ impl Index {
         before: Option<&Arc<SwarmVolume>>,
         after: Option<&Arc<SwarmVolume>>,
     ) {
-        if let Some(old) = before {
-            let id = Id::from(old.id());
-            for copy in &old.copies {
-                let node = copy.node_id.as_str().into();
-                remove_id(&mut self.volumes_by_node, &node, &id);
-            }
-            let owner = old.service_id.as_str().into();
-            remove_id(&mut self.volumes_by_service, &owner, &id);
-            self.busy_volumes.remove(&id);
-        }
-        if let Some(new) = after {
-            let id = Id::from(new.id());
-            for copy in &new.copies {
-                insert_id(&mut self.volumes_by_node, copy.node_id.as_str().into(), &id);
-            }
-            let owner = new.service_id.as_str().into();
-            insert_id(&mut self.volumes_by_service, owner, &id);
-            if has_pending_work(new) {
-                self.busy_volumes.insert(id);
-            }
-        }
+        let change = [before, after];
+        reindex_keys(&mut self.volumes_by_node, change, |volume| {
+            let copies = volume.copies.iter();
+            copies.map(|copy| Id::from(copy.node_id.as_str())).collect()
+        });
+        reindex_keys(&mut self.volumes_by_service, change, |volume| {
+            BTreeSet::from([Id::from(volume.service_id.as_str())])
+        });
+        reindex_members(&mut self.busy_volumes, change, has_pending_work);
     }
 
     pub fn reindex_node(&mut self, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
@@ -310,20 +289,10 @@ impl Index {
         }
         self.attached
             .update_node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
-        if let Some(node) = before {
-            let hostname = node.hostname().to_lowercase();
-            remove_id(&mut self.nodes_by_hostname, &hostname, &id);
-            if node.manager.is_some() {
-                self.managers.remove(&id);
-            }
-        }
-        if let Some(node) = after {
-            let hostname = node.hostname().to_lowercase();
-            insert_id(&mut self.nodes_by_hostname, hostname, &id);
-            if node.manager.is_some() {
-                self.managers.insert(id);
-            }
-        }
+        reindex_keys(&mut self.nodes_by_hostname, [before, after], |node| {
+            BTreeSet::from([node.hostname().to_lowercase()])
+        });
+        reindex_members(&mut self.managers, [before, after], |n| n.manager.is_some());
     }
 
     pub fn reindex_task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
@@ -379,19 +348,33 @@ impl Index {
     }
 }
 
-/// Moves a service's id from the keys that it had before a change to those that it has after it.
-fn reindex_keys<K: Ord + Clone>(
+/// Moves an object's id from the keys that it had before a change to those that it has after it.
+fn reindex_keys<T: Identified, K: Ord + Clone>(
     index: &mut OrdMap<K, OrdSet<Id>>,
-    id: &Id,
-    change: [Option<&Arc<Service>>; 2],
-    keys: fn(&Service) -> BTreeSet<K>,
+    [before, after]: [Option<&Arc<T>>; 2],
+    keys: fn(&T) -> BTreeSet<K>,
 ) {
-    let [old, new] = change.map(|service| service.map(|s| keys(s)).unwrap_or_default());
+    let id = Id::from(after.or(before).map_or("", |row| row.id()));
+    let [old, new] = [before, after].map(|row| row.map(|row| keys(row)).unwrap_or_default());
     for key in old.difference(&new) {
-        remove_id(index, key, id);
+        remove_id(index, key, &id);
     }
     for key in new.difference(&old) {
-        insert_id(index, key.clone(), id);
+        insert_id(index, key.clone(), &id);
+    }
+}
+
+/// Updates the set of objects for which `is_member` holds, after a change of one object.
+fn reindex_members<T: Identified>(
+    members: &mut OrdSet<Id>,
+    [before, after]: [Option<&Arc<T>>; 2],
+    is_member: fn(&T) -> bool,
+) {
+    if let Some(old) = before.filter(|row| is_member(row)) {
+        members.remove(&Id::from(old.id()));
+    }
+    if let Some(new) = after.filter(|row| is_member(row)) {
+        members.insert(Id::from(new.id()));
     }
 }
 

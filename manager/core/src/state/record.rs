@@ -34,7 +34,7 @@ impl World {
         match record.record {
             Some(record::Record::Head(head)) => self.version = head.version,
             Some(record::Record::Object(object)) => {
-                self.put(object);
+                self.put_object(object, None);
             }
             Some(record::Record::Remembered(remembered)) => {
                 if let Some(outcome) = remembered.outcome {

@@ -4,13 +4,11 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use skep_proto::kube::label_form;
 use skep_proto::v1::{
     Cluster, ClusterSpec, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service,
     SwarmVolume, Task,
 };
 
-use super::apply::ObjectChange;
 use super::id::Id;
 use super::index::{Index, SlotKey, SlotTaskIds};
 use super::network::attached::AttachmentIndex;
@@ -341,25 +339,6 @@ impl World {
             .chain(cloned_objects(&self.networks))
             .chain(cloned_objects(&self.volumes))
             .map(|object| self.to_storage_format(object))
-    }
-
-    /// Stores an object as it is, metadata included.
-    pub(super) fn put(&mut self, object: Object) -> Option<ObjectChange> {
-        use skep_proto::v1::object::Object as O;
-        Some(match object.object? {
-            O::Cluster(new) => self.upsert_object(new),
-            O::Node(new) => self.upsert_object(new),
-            O::Service(mut new) => {
-                label_form::service_to_typed_form(&mut new);
-                self.upsert_object(new)
-            }
-            O::Task(new) => self.upsert_object(new),
-            O::Secret(new) => self.upsert_object(new),
-            O::Config(new) => self.upsert_object(new),
-            O::Network(new) => self.upsert_object(new),
-            O::Volume(new) => self.upsert_object(new),
-            O::KubeObject(new) => self.upsert_object(label_form::kube_object_to_config(&new)),
-        })
     }
 
     pub(super) fn cache_response(&mut self, version: u64, outcome: Outcome) -> Option<String> {

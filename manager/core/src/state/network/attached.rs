@@ -101,7 +101,7 @@ pub fn sanitize_container_report(
 }
 
 /// Whether standalone containers may join the network.
-fn is_attachable(network: &Network) -> bool {
+pub(in crate::state) fn is_attachable(network: &Network) -> bool {
     !network.removed && network.spec.as_ref().is_some_and(|spec| spec.attachable)
 }
 
@@ -116,26 +116,13 @@ pub fn standalone_containers_on(node: &Node) -> impl Iterator<Item = &AttachedCo
 /// numbers.
 #[derive(Debug, Clone, Default)]
 pub struct AttachmentIndex {
-    attachable: OrdSet<Id>,
+    pub(in crate::state) attachable: OrdSet<Id>,
     /// (network, node) pairs with standalone containers of the node on the network.
     on: OrdSet<(Id, Id)>,
     numbers: OrdMap<u32, Id>,
 }
 
 impl AttachmentIndex {
-    pub(in crate::state) fn update_network(
-        &mut self,
-        before: Option<&Network>,
-        after: Option<&Network>,
-    ) {
-        if let Some(old) = before.filter(|n| is_attachable(n)) {
-            self.attachable.remove(&Id::from(old.id()));
-        }
-        if let Some(new) = after.filter(|n| is_attachable(n)) {
-            self.attachable.insert(new.id().into());
-        }
-    }
-
     pub(in crate::state) fn update_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let number = |node: Option<&Node>| node.map_or(0, |node| node.number);
         let Some(id) = after.or(before).map(|node| Id::from(node.id())) else {
