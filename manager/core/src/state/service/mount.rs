@@ -76,10 +76,7 @@ fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
 
 fn validate_bind_source(field: &str, source: &str) -> Result<()> {
     // Only the worker knows the value of a placeholder.
-    if source.starts_with("{{") {
-        return Ok(());
-    }
-    if !source.starts_with('/') {
+    if !source.starts_with("{{") && !source.starts_with('/') {
         let message = format!("invalid bind mount source, must be an absolute path: {source:?}");
         return Err(Error::invalid(field, message).hint("for a named volume use type=volume"));
     }

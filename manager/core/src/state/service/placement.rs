@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::names::GPU_KIND;
-use skep_proto::v1::{
-    Affinity, GenericResource, GpuRequest, Placement, PlacementStrategy, TaskSpec,
-};
+use skep_proto::v1::{Affinity, GpuRequest, Placement, PlacementStrategy, TaskSpec};
 use skep_proto::{Error, Result};
 
 use crate::state::check;
@@ -149,13 +147,10 @@ pub(super) fn validate_generic_resources(task: &TaskSpec) -> Result<()> {
             let message = format!("{} is listed twice", wanted.kind);
             return Err(Error::invalid(format!("{at}.kind"), message));
         }
-        if !wanted.names.is_empty() {
-            validate_resource_names(&at, wanted)?;
-            if wanted.count == 0 {
-                continue;
-            }
+        validate_resource_names(&format!("{at}.names"), &wanted.names, GENERIC_MAX, "")?;
+        if wanted.names.is_empty() || wanted.count != 0 {
+            check::check_in_range(&format!("{at}.count"), wanted.count, 1, GENERIC_COUNT_MAX)?;
         }
-        check::check_in_range(&format!("{at}.count"), wanted.count, 1, GENERIC_COUNT_MAX)?;
     }
     let Some(gpus) = &task.gpus else {
         return Ok(());
@@ -164,18 +159,17 @@ pub(super) fn validate_generic_resources(task: &TaskSpec) -> Result<()> {
         let what = format!("requests resources of kind {GPU_KIND}");
         return Err(check::conflict_error("task.gpus", field, what));
     }
-    self::validate_gpus("task.gpus", gpus)
+    validate_gpus("task.gpus", gpus)
 }
 
-/// Checks requested resources that are given by name.
-fn validate_resource_names(field: &str, wanted: &GenericResource) -> Result<()> {
-    let at = format!("{field}.names");
-    check_count(&at, wanted.names.len(), GENERIC_MAX)?;
-    for (i, name) in wanted.names.iter().enumerate() {
-        let at = format!("{at}[{i}]");
+/// Checks resources that are requested by name. `hint` is for a name that is listed twice.
+fn validate_resource_names(field: &str, names: &[String], most: usize, hint: &str) -> Result<()> {
+    check_count(field, names.len(), most)?;
+    for (i, name) in names.iter().enumerate() {
+        let at = format!("{field}[{i}]");
         check::check_no_whitespace(&at, name)?;
-        if wanted.names.iter().take(i).any(|other| other == name) {
-            return Err(Error::invalid(at, format!("{name} is listed twice")));
+        if names.iter().take(i).any(|other| other == name) {
+            return Err(Error::invalid(at, format!("{name} is listed twice")).hint(hint));
         }
     }
     Ok(())
@@ -200,15 +194,7 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
             "selects the GPUs",
         ));
     }
-    check_count(&format!("{field}.ids"), wanted.ids.len(), 64)?;
-    for (i, id) in wanted.ids.iter().enumerate() {
-        let at = format!("{field}.ids[{i}]");
-        check::check_no_whitespace(&at, id)?;
-        if wanted.ids.iter().take(i).any(|other| other == id) {
-            return Err(Error::invalid(at, format!("{id} is listed twice")).hint(hint));
-        }
-    }
-    Ok(())
+    validate_resource_names(&format!("{field}.ids"), &wanted.ids, 64, hint)
 }
 
 /// Checks a kind of generic resource, which becomes part of an environment variable's name.
@@ -260,6 +246,8 @@ fn check_conflicting_constraints(field: &str, constraints: &[String]) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::GenericResource;
+
     use super::*;
 
     fn refused(result: Result<()>) -> String {

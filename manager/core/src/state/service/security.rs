@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::v1::{ContainerSpec, Device, Privileges, Ulimit, app_armor, seccomp};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::canonical::canonical_capability;
 use crate::state::check;
@@ -141,10 +141,9 @@ fn check_privileged_conflicts(field: &str, spec: &ContainerSpec) -> Result<()> {
 fn validate_isolation(field: &str, isolation: &str) -> Result<()> {
     match isolation.to_ascii_lowercase().as_str() {
         "" | "default" => Ok(()),
-        "process" | "hyperv" => Err(Error::new(
-            Code::Unsupported,
-            format!("isolation {isolation:?} is only supported for Windows containers"),
-        )
+        "process" | "hyperv" => Err(Error::unsupported(format!(
+            "isolation {isolation:?} is only supported for Windows containers"
+        ))
         .at(field)
         .hint("omit it or use \"default\": nodes run Linux")),
         _ => Err(

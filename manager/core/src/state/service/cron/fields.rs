@@ -1,5 +1,7 @@
 //! Fields of a cron expression, as sets of numbers.
 
+use std::ops::RangeInclusive;
+
 use jiff::civil::{Date, DateTime, Time};
 
 /// Years to search for the next date. The rarest one, 29 February, recurs within eight years.
@@ -20,37 +22,6 @@ const WORDS: &[(&str, &str)] = &[
     ("@midnight", "0 0 * * *"),
     ("@hourly", "0 * * * *"),
 ];
-
-/// Name of a cron field, its range, and the words that stand for its numbers.
-struct FieldKind {
-    name: &'static str,
-    least: u32,
-    most: u32,
-    /// Words for the numbers from `least` on.
-    words: &'static [&'static str],
-}
-
-const fn field_kind(
-    name: &'static str,
-    least: u32,
-    most: u32,
-    words: &'static [&'static str],
-) -> FieldKind {
-    FieldKind {
-        name,
-        least,
-        most,
-        words,
-    }
-}
-
-const SECOND: FieldKind = field_kind("second", 0, 59, &[]);
-const MINUTE: FieldKind = field_kind("minute", 0, 59, &[]);
-const HOUR: FieldKind = field_kind("hour", 0, 23, &[]);
-const DAY: FieldKind = field_kind("day of the month", 1, 31, &[]);
-const MONTH: FieldKind = field_kind("month", 1, 12, MONTHS);
-/// Both 0 and 7 are Sunday.
-const WEEKDAY: FieldKind = field_kind("day of the week", 0, 7, WEEKDAYS);
 
 /// Bit set of the numbers that match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,16 +72,17 @@ impl CronFields {
                 parts.len()
             ));
         };
-        let mut weekdays = parse_value_set(&WEEKDAY, weekday)?;
+        // Both 0 and 7 are Sunday.
+        let mut weekdays = parse_field(weekday, "day of the week", 0..=7, WEEKDAYS)?;
         if weekdays.contains(7) {
             weekdays.bits |= 1;
         }
         Ok(Self {
-            seconds: parse_value_set(&SECOND, second)?,
-            minutes: parse_value_set(&MINUTE, minute)?,
-            hours: parse_value_set(&HOUR, hour)?,
-            days: parse_value_set(&DAY, day)?,
-            months: parse_value_set(&MONTH, month)?,
+            seconds: parse_field(second, "second", 0..=59, &[])?,
+            minutes: parse_field(minute, "minute", 0..=59, &[])?,
+            hours: parse_field(hour, "hour", 0..=23, &[])?,
+            days: parse_field(day, "day of the month", 1..=31, &[])?,
+            months: parse_field(month, "month", 1..=12, MONTHS)?,
             weekdays,
         })
     }
@@ -170,8 +142,23 @@ impl CronFields {
     }
 }
 
-fn parse_value_set(kind: &FieldKind, text: &str) -> Result<CronValueSet, String> {
-    let (name, most) = (kind.name, kind.most);
+/// Parses the field called `name`. `words` stand for the `allowed` numbers, from the first one on.
+fn parse_field(
+    text: &str,
+    name: &str,
+    allowed: RangeInclusive<u32>,
+    words: &[&str],
+) -> Result<CronValueSet, String> {
+    let (least, most) = (*allowed.start(), *allowed.end());
+    let parse_value = |text: &str| {
+        let number = match words.iter().position(|w| w.eq_ignore_ascii_case(text)) {
+            Some(index) => u32::try_from(index).ok().map(|n| n + least),
+            None if text.bytes().all(|b| b.is_ascii_digit()) => text.parse().ok(),
+            None => None,
+        };
+        let number = number.filter(|n| allowed.contains(n));
+        number.ok_or_else(|| format!("{name}: {text:?} is not between {least} and {most}"))
+    };
     let mut bits = 0;
     for part in text.split(',') {
         let (range, step) = match part.split_once('/') {
@@ -187,11 +174,11 @@ fn parse_value_set(kind: &FieldKind, text: &str) -> Result<CronValueSet, String>
             None => (part, None),
         };
         let (first, last) = match range.split_once('-') {
-            _ if range == "*" || range == "?" => (kind.least, kind.most),
-            Some((first, last)) => (parse_value(kind, first)?, parse_value(kind, last)?),
+            _ if range == "*" || range == "?" => (least, most),
+            Some((first, last)) => (parse_value(first)?, parse_value(last)?),
             None => {
-                let one = parse_value(kind, range)?;
-                (one, if step.is_some() { kind.most } else { one })
+                let one = parse_value(range)?;
+                (one, if step.is_some() { most } else { one })
             }
         };
         if first > last {
@@ -205,16 +192,4 @@ fn parse_value_set(kind: &FieldKind, text: &str) -> Result<CronValueSet, String>
         bits,
         any: text.starts_with(['*', '?']),
     })
-}
-
-fn parse_value(kind: &FieldKind, text: &str) -> Result<u32, String> {
-    let word = kind.words.iter().position(|w| w.eq_ignore_ascii_case(text));
-    let number = match word {
-        Some(place) => u32::try_from(place).ok().map(|n| n + kind.least),
-        None if text.bytes().all(|b| b.is_ascii_digit()) => text.parse().ok(),
-        None => None,
-    };
-    let (name, least, most) = (kind.name, kind.least, kind.most);
-    let number = number.filter(|n| (least..=most).contains(n));
-    number.ok_or_else(|| format!("{name}: {text:?} is not between {least} and {most}"))
 }
