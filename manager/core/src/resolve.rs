@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
-use skep_proto::v1::{Config, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
+use skep_proto::v1::{Config, Kind, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
 use skep_proto::{Code, Error, Result, suggest};
 
 pub use crate::compat::resolve::*;
 use crate::state::World;
+use crate::state::file::File;
 
 /// Maximum matches listed in an error about an ambiguous reference.
 const MATCHES_SHOWN_MAX: usize = 5;
@@ -54,6 +55,14 @@ pub(crate) fn find_config_or_kube_object(world: &World, reference: &str) -> Resu
     });
     let names = world.configs().map(|c| c.name());
     found.cloned().map_err(with_suggestions(reference, names))
+}
+
+/// Returns the secret, or for any other kind the config or Kubernetes object, that `reference` refers to.
+pub(crate) fn secret_or_config(world: &World, kind: Kind, reference: &str) -> Result<File> {
+    Ok(match kind {
+        Kind::Secret => secret(world, reference)?.clone() as File,
+        _ => find_config_or_kube_object(world, reference)? as File,
+    })
 }
 
 /// Returns the volume with exactly this name, as engines know no other way to refer to one.

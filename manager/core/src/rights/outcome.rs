@@ -218,13 +218,11 @@ impl WriteAuthorizer<'_> {
             return Ok(());
         }
         // New content reaches the services that use the file, now or with their next update.
-        for service in world.services_retaining_file(old.id()) {
-            if file::spec_refers_to(service.spec.as_ref(), old.id()) {
-                rights.check_service_scope(service)?;
-                let about = format!("service {}", service.name());
-                self.check_spec(Some(service), service)
-                    .map_err(|error| error.on(about))?;
-            }
+        for service in file::services_using(world, old.id()) {
+            rights.check_service_scope(service)?;
+            let about = format!("service {}", service.name());
+            self.check_spec(Some(service), service)
+                .map_err(|error| error.on(about))?;
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Names of writes and of ways into containers, with the least role that may use them.
 
-use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::change_volume::Action as VolumeAction;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::steer_update::Action;
@@ -38,14 +37,8 @@ impl WriteAction {
                 .to_owned()
         };
         let file = |kind: Kind, reference: &String| {
-            let name = match kind {
-                Kind::Secret => {
-                    resolve::secret(world, reference).map(|s| kube::display_name(s.file()))
-                }
-                _ => resolve::find_config_or_kube_object(world, reference)
-                    .map(|c| kube::display_name(c.file())),
-            };
-            name.unwrap_or_else(|_| reference.clone())
+            let found = resolve::secret_or_config(world, kind, reference);
+            found.map_or_else(|_| reference.clone(), |f| kube::display_name(f.file()))
         };
         let network = |reference: &String| {
             let found = resolve::network(world, reference);

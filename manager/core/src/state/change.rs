@@ -1,8 +1,11 @@
 //! Changes of the World, as a transaction has them.
 
+use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, Kind, Meta, NodePatch, Object, Removal, TaskPatch, TaskState, change,
+    Change, Kind, Meta, NodePatch, Object, Removal, Task, TaskPatch, TaskState, TaskStatus, change,
 };
+
+use super::Nanos;
 
 /// Returns the metadata of a new object. The rest is filled in when the object is stored.
 pub(crate) fn new_meta(id: String) -> Meta {
@@ -46,6 +49,21 @@ pub(crate) fn request_task_removal(id: &str) -> Change {
         desired: Some(TaskState::Remove.into()),
         ..TaskPatch::default()
     })
+}
+
+/// Returns the patch that gives a task a final state which its node will never report.
+pub(crate) fn end_task(task: &Task, state: TaskState, message: &str, now: Nanos) -> TaskPatch {
+    TaskPatch {
+        id: task.id().to_owned(),
+        status: Some(TaskStatus {
+            state: state.into(),
+            message: message.to_owned(),
+            at_ns: now,
+            applied_at_ns: now,
+            ..task.status.clone().unwrap_or_default()
+        }),
+        ..TaskPatch::default()
+    }
 }
 
 /// Sets a repeated field, if a patch has values for it.

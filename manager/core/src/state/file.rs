@@ -106,7 +106,7 @@ pub fn ids_referenced_by_spec(spec: &ServiceSpec) -> impl Iterator<Item = &str> 
 }
 
 /// Whether `spec` refers to the secret or config with this id.
-pub(crate) fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
+fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
     spec.is_some_and(|spec| ids_referenced_by_spec(spec).any(|used| used == id))
 }
 
@@ -143,13 +143,19 @@ pub fn services_with_rollback_reference(world: &World, id: &str) -> BTreeSet<Str
         .collect()
 }
 
+/// Iterates over the services whose current spec refers to the secret or config.
+pub(crate) fn services_using<'a>(
+    world: &'a World,
+    id: &'a str,
+) -> impl Iterator<Item = &'a Arc<Service>> {
+    let services = world.services_retaining_file(id);
+    services.filter(move |service| spec_refers_to(service.spec.as_ref(), id))
+}
+
 /// Returns the names of services whose current spec refers to the secret or config.
 pub fn referencing_services(world: &World, id: &str) -> BTreeSet<String> {
-    world
-        .services_retaining_file(id)
-        .filter(|service| spec_refers_to(service.spec.as_ref(), id))
-        .map(|service| service.name().to_owned())
-        .collect()
+    let services = services_using(world, id);
+    services.map(|service| service.name().to_owned()).collect()
 }
 
 /// Returns the secret or config with this id.

@@ -1,11 +1,9 @@
 //! Departure of a node for good, whether a person or the planner decides on it.
 
-use std::sync::Arc;
-
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, Kind, Node, RemovedNode, Task, TaskPatch, TaskState, TaskStatus};
+use skep_proto::v1::{Change, Kind, Node, RemovedNode, TaskState};
 
-use super::change::{patch_task, put_change, remove as without};
+use super::change::{end_task, patch_task, put_change, remove};
 use super::{Nanos, SECOND_NS, World, cluster};
 
 /// How long a removed node is refused after its certificate has expired, because clocks differ.
@@ -16,8 +14,10 @@ pub(super) const REFUSED_MARGIN_NS: Nanos = 7 * 24 * 3_600 * SECOND_NS;
 pub(crate) fn removal_changes(world: &World, node: &Node, now: Nanos, why: &str) -> Vec<Change> {
     let id = node.id();
     let tasks = world.tasks_on_node(id).filter(|t| !t.is_terminal());
-    let mut changes: Vec<Change> = tasks.map(|task| orphan_task(task, now)).collect();
-    changes.push(without(Kind::Node, id));
+    let message = "Task belonged to a node that has been deleted";
+    let orphaned = tasks.map(|task| end_task(task, TaskState::Orphaned, message, now));
+    let mut changes: Vec<Change> = orphaned.map(patch_task).collect();
+    changes.push(remove(Kind::Node, id));
     if let Some(stored) = world.cluster() {
         let mut next = (**stored).clone();
         next.removed_nodes
@@ -35,19 +35,4 @@ pub(crate) fn removal_changes(world: &World, node: &Node, now: Nanos, why: &str)
         changes.push(put_change(next));
     }
     changes
-}
-
-fn orphan_task(task: &Arc<Task>, now: Nanos) -> Change {
-    let status = task.status.clone().unwrap_or_default();
-    patch_task(TaskPatch {
-        id: task.id().to_owned(),
-        status: Some(TaskStatus {
-            state: TaskState::Orphaned.into(),
-            at_ns: now,
-            applied_at_ns: now,
-            message: "Task belonged to a node that has been deleted".to_owned(),
-            ..status
-        }),
-        ..TaskPatch::default()
-    })
 }

@@ -17,6 +17,7 @@ use super::session::sanitize_status;
 use super::{Context, new_meta, patch_task, put_change};
 use crate::planner::task_records::{slot_key, slot_key_on_node};
 use crate::state::World;
+use crate::state::change::end_task;
 use crate::state::volume::make_copy_current;
 
 /// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
@@ -45,7 +46,11 @@ pub(super) fn adopt_tasks(
         }
         // The node has replaced this task since the backup.
         if before.node_id == node_id && !ids.contains(before.id()) {
-            let replaced = patch_task(replaced_task_patch(context, &before));
+            let message = "replaced after the backup that the swarm was restored from";
+            let replaced = patch_task(TaskPatch {
+                desired: Some(TaskState::Shutdown.into()),
+                ..end_task(&before, TaskState::Shutdown, message, context.now)
+            });
             after.apply_change(&replaced, context.now);
             changes.push(replaced);
         }
@@ -90,21 +95,6 @@ fn live_task_in_slot(world: &World, node_id: &str, place: &TaskPlace) -> Option<
     };
     let live = world.tasks_in_slot(&key).filter(|task| task.is_live());
     live.max_by_key(|task| task.meta().created_at_ns).cloned()
-}
-
-fn replaced_task_patch(context: &Context<'_>, task: &Task) -> TaskPatch {
-    TaskPatch {
-        id: task.id().to_owned(),
-        desired: Some(TaskState::Shutdown.into()),
-        status: Some(TaskStatus {
-            state: TaskState::Shutdown.into(),
-            message: "replaced after the backup that the swarm was restored from".to_owned(),
-            at_ns: context.now,
-            applied_at_ns: context.now,
-            ..task.status.clone().unwrap_or_default()
-        }),
-        ..TaskPatch::default()
-    }
 }
 
 /// Returns the addresses on existing networks that are not assigned to anything else.

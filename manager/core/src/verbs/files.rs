@@ -5,7 +5,6 @@
 //! their update config. An old revision is removed with its last reference.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use skep_proto::grants::{grant_name, stack_from_config_labels, stack_from_labels};
 use skep_proto::names::NamedEnum;
@@ -47,7 +46,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execute
 pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
-    let found = resolve_file(context, kind, &verb.reference)?;
+    let found = resolve::secret_or_config(context.world, kind, &verb.reference)?;
     let about = format!("{word} {}", found.name());
     let inspect = format!("skep {word} inspect {}", found.name());
     check_version(&about, &inspect, found.meta().version, verb.version)?;
@@ -132,19 +131,23 @@ fn update_services(
     let revisions = file::revisions(context.world, kind, found.name());
     let ids = revisions.iter().map(|r| r.id());
     let old: Vec<&str> = ids.filter(|id| *id != new).collect();
-    let mut moved: Vec<(Arc<Service>, Service)> = Vec::new();
+    let mut moved: Vec<(&Service, Service)> = Vec::new();
     if !verb.keep_services {
-        for service in services_using(context, &old) {
+        let users = old
+            .iter()
+            .flat_map(|id| file::services_using(context.world, id));
+        let by_id: BTreeMap<&str, &Service> = users.map(|s| (s.id(), s.as_ref())).collect();
+        for service in by_id.into_values() {
             let before = service.spec.clone().unwrap_or_default();
             let after = canonical_service_spec(&references::replace_revisions(&before, &old, new));
             if after != before {
-                let service_after = replace_spec(context, &service, before, after);
+                let service_after = replace_spec(context, service, before, after);
                 moved.push((service, service_after));
             }
         }
     }
     let renewed = (found.id() != new).then(|| found.id());
-    let pairs = moved.iter().map(|(b, a)| (&**b, Some(a)));
+    let pairs = moved.iter().map(|(b, a)| (*b, Some(a)));
     let unused = references::remove_unused_revisions(context, pairs, renewed);
     let mut names: Vec<String> = moved.iter().map(|(b, _)| b.name().to_owned()).collect();
     names.sort();
@@ -154,24 +157,11 @@ fn update_services(
     execution.with_related_objects(names)
 }
 
-/// Returns the services whose spec refers to one of the secrets or configs `ids`, in that order.
-fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
-    let mut services = BTreeMap::new();
-    for id in ids {
-        for service in context.world.services_retaining_file(id) {
-            if file::spec_refers_to(service.spec.as_ref(), id) {
-                services.insert(service.id(), service.clone());
-            }
-        }
-    }
-    services.into_values().collect()
-}
-
 /// Removes a secret or config with all its revisions, or one superseded revision by its id.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
-    let found = resolve_file(context, kind, &verb.reference)?;
+    let found = resolve::secret_or_config(context.world, kind, &verb.reference)?;
     let name = found.name();
     let about = format!("{word} {name}");
     let removed = if found.superseded_by().is_empty() {
@@ -261,14 +251,6 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executed
     let changes = removed.iter().map(|id| removal(kind, id)).collect();
     let execution = context.acknowledge("", changes);
     Ok(execution.with_related_objects(removed.into_iter().map(str::to_owned).collect()))
-}
-
-fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
-    Ok(if kind == Kind::Secret {
-        resolve::secret(context.world, reference)?.clone() as File
-    } else {
-        resolve::find_config_or_kube_object(context.world, reference)? as File
-    })
 }
 
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {

@@ -12,14 +12,12 @@ use crate::state::{World, file};
 
 /// Fills in the id of each reference; a name alone refers to the newest revision.
 pub(super) fn resolve(world: &World, spec: &mut ServiceSpec) -> Result<()> {
-    let object = format!("service {}", spec.name);
     let attachments = spec.task.iter_mut().flat_map(|t| &mut t.networks);
     for (i, attachment) in attachments.enumerate() {
         let field = format!("task.networks[{i}].network");
-        attachment.network = resolve_network(world, &field, &attachment.network)
-            .map_err(|e| e.on(object.as_str()))?;
+        attachment.network = resolve_network(world, &field, &attachment.network)?;
     }
-    check_prometheus_files(world, spec).map_err(|e| e.on(object.as_str()))?;
+    check_prometheus_files(world, spec)?;
     let Some(task) = &mut spec.task else {
         return Ok(());
     };
@@ -31,7 +29,7 @@ pub(super) fn resolve(world: &World, spec: &mut ServiceSpec) -> Result<()> {
         Some((field, companion.container.as_mut()?))
     });
     for (field, container) in main.chain(companions) {
-        resolve_files(world, &field, container).map_err(|e| e.on(object.as_str()))?;
+        resolve_files(world, &field, container)?;
     }
     Ok(())
 }
@@ -129,37 +127,21 @@ fn resolve_file(
             _ => error.suggest(what, world.configs().map(|config| config.name())),
         }
     };
-    if reference.id.is_empty() && reference.name.is_empty() {
+    let (id, name) = (reference.id.as_str(), reference.name.as_str());
+    let found = match (id, name) {
         // Malformed references are reported by the spec's validation.
-        return Ok(());
-    }
-    if reference.id.is_empty() {
-        let found = file::find_by_name(world, kind, &reference.name);
-        let found = found.ok_or_else(|| missing(&reference.name))?;
-        (reference.id, reference.name) = (found.id().to_owned(), found.name().to_owned());
-        return Ok(());
-    }
-    let found =
-        file::secret_or_config_by_id(world, &reference.id).filter(|(found, _)| *found == kind);
-    let Some((_, found)) = found else {
-        let name = if reference.name.is_empty() {
-            &reference.id
-        } else {
-            &reference.name
-        };
-        return Err(missing(name));
+        ("", "") => return Ok(()),
+        ("", _) => file::find_by_name(world, kind, name),
+        _ => file::secret_or_config_by_id(world, id)
+            .and_then(|(found_kind, found)| (found_kind == kind).then_some(found)),
     };
-    if !reference.name.is_empty() && !reference.name.eq_ignore_ascii_case(found.name()) {
-        let message = format!(
-            "is {:?}, but {word} {} is named {:?}",
-            reference.name,
-            reference.id,
-            found.name()
-        );
+    let found = found.ok_or_else(|| missing(if name.is_empty() { id } else { name }))?;
+    if !id.is_empty() && !name.is_empty() && !name.eq_ignore_ascii_case(found.name()) {
+        let message = format!("is {name:?}, but {word} {id} is named {:?}", found.name());
         return Err(Error::invalid(format!("{field}.name"), message)
             .hint("omit the id to use the latest revision with that name"));
     }
-    found.name().clone_into(&mut reference.name);
+    (reference.id, reference.name) = (found.id().to_owned(), found.name().to_owned());
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use skep_proto::v1::{
 };
 
 use super::put_change;
+use crate::state::node::next_certificate_role;
 use crate::state::{Nanos, SECOND_NS, World};
 
 /// Assumed maximum of state versions per second, so that a restored swarm repeats none.
@@ -44,8 +45,7 @@ pub fn restored_world(mut world: World, node: Node, now: Nanos) -> World {
 
 /// Whether the node was a manager, or about to become one.
 pub fn was_manager(node: &Node) -> bool {
-    let spec = node.spec.as_ref();
-    node.manager.is_some() || spec.is_some_and(|s| s.role() == Role::Manager)
+    next_certificate_role(node) == Role::Manager
 }
 
 /// Returns a node of the backup after the loss of all managers; `None` if nothing changes.

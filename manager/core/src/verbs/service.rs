@@ -43,7 +43,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         meta: Some(new_meta(id)),
         ..Service::default()
     };
-    template::set_initial_template(context, &mut new, &spec);
+    template::set_current_template(context, &mut new, &spec);
     new.wording = service::original_spec(written, &spec);
     new.spec = Some(spec);
     service::job::start(&mut new, context.now);
@@ -61,7 +61,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<Exec
 
 /// Resolves the references of a new or updated spec, and validates it. Returns warnings.
 pub(super) fn resolve_and_validate(world: &World, spec: &mut ServiceSpec) -> Result<Vec<String>> {
-    references::resolve(world, spec)?;
+    references::resolve(world, spec).map_err(|e| e.on(format!("service {}", spec.name)))?;
     let mut warnings = validate_spec(spec)?;
     warnings.extend(service::depend::check_order(world, spec)?);
     warnings.extend(missing_destination_warning(world, spec));

@@ -10,13 +10,14 @@ use super::{Context, ExecutedWrite, update_service};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
+use crate::state::update_phase::{is_in_canary_phase, update_state};
 
 pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let action = Action::try_from(verb.action)
         .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;
     let status = found.update_status.clone().unwrap_or_default();
-    let state = found.update_status.as_ref().map(UpdateStatus::state);
+    let state = update_state(found);
     let now = context.now;
     let status = match (action, state) {
         (Action::Pause, Some(State::Updating | State::RollbackStarted)) => {
@@ -24,7 +25,7 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
         }
         (Action::Resume, Some(State::Paused | State::RollbackPaused)) => resume_update(status, now),
         (Action::Promote, Some(State::Canary)) => promote_canaries(status, now),
-        (Action::Promote, Some(State::Updating)) if has_canaries(found) => {
+        (Action::Promote, Some(State::Updating)) if is_in_canary_phase(found) => {
             promote_canaries(status, now)
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
@@ -45,19 +46,13 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
     Ok(context.store(service))
 }
 
-fn has_canaries(service: &Service) -> bool {
-    let config = service.spec.as_ref().and_then(|s| s.update);
-    let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
-    !promoted && config.is_some_and(|c| c.canary > 0)
-}
-
 fn pause_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
     let (state, message) = match status.state() {
         State::RollbackStarted => (State::RollbackPaused, "rollback paused by its operator"),
         _ => (State::Paused, "update paused by its operator"),
     };
     status.by_operator = true;
-    status_with_state(status, state, message, now)
+    with_state(status, state, message, now)
 }
 
 /// Resumes a paused update. The failures that paused it are reset.
@@ -75,7 +70,7 @@ pub(super) fn resume_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatu
         }
     }
     status.by_operator = false;
-    status_with_state(status, state, message, now)
+    with_state(status, state, message, now)
 }
 
 fn promote_canaries(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
@@ -84,15 +79,10 @@ fn promote_canaries(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
     status.failures = 0;
     status.first_failure.clear();
     let message = "update in progress: the canaries were promoted";
-    status_with_state(status, State::Updating, message, now)
+    with_state(status, State::Updating, message, now)
 }
 
-fn status_with_state(
-    status: UpdateStatus,
-    state: State,
-    message: &str,
-    now: Nanos,
-) -> UpdateStatus {
+fn with_state(status: UpdateStatus, state: State, message: &str, now: Nanos) -> UpdateStatus {
     UpdateStatus {
         state: state.into(),
         state_since_ns: now,

@@ -9,22 +9,11 @@ use skep_proto::v1::{LogDriver, Service, ServiceSpec, TaskSpec, Template};
 use super::Context;
 use crate::state::service::requires_task_replacement;
 
-/// Sets the first task template of a new service.
-pub(super) fn set_initial_template(
-    context: &Context<'_>,
-    service: &mut Service,
-    spec: &ServiceSpec,
-) {
-    let task = with_log_driver(spec.task.as_ref(), default_log_driver(context));
-    service.template_version = context.next_version();
-    service.templates = vec![new_template(service.template_version, task, spec)];
-}
-
 /// Makes `spec`'s template the current one. Its version changes only if tasks have to
 /// be replaced. If an older version that is still in use matches, it becomes current
 /// again, so that reverting a change keeps the tasks that were not replaced yet.
 ///
-/// `service.spec` is still the old one. A service without a log driver keeps
+/// `service.spec` is still the old one, if any. A service without a log driver keeps
 /// the swarm's default from when its template was made until its tasks are
 /// replaced anyway, so that a change of the default alone restarts nothing.
 pub(super) fn set_current_template(
@@ -32,21 +21,21 @@ pub(super) fn set_current_template(
     service: &mut Service,
     spec: &ServiceSpec,
 ) {
-    let names_none = |spec: Option<&ServiceSpec>| {
+    let has_no_driver = |spec: Option<&ServiceSpec>| {
         let task = spec.and_then(|s| s.task.as_ref());
         task.is_none_or(|t| t.log_driver.is_none())
     };
     let kept = service
         .current_template()
         .and_then(|t| t.task.as_ref()?.log_driver.clone())
-        .filter(|_| names_none(service.spec.as_ref()));
+        .filter(|_| has_no_driver(service.spec.as_ref()));
     let tasks = context.world.tasks_of_service(service.id());
     let in_use: BTreeSet<u64> = tasks.map(|task| task.template_version).collect();
     let current = service.template_version;
     service
         .templates
         .retain(|t| t.version == current || in_use.contains(&t.version));
-    let as_it_was = with_log_driver(spec.task.as_ref(), kept);
+    let with_kept = with_log_driver(spec.task.as_ref(), kept);
     let with_default = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     let fits = |t: &Template, task: &Option<TaskSpec>| {
         !requires_task_replacement(
@@ -56,8 +45,8 @@ pub(super) fn set_current_template(
     };
     let known = service
         .current_template()
-        .filter(|t| names_none(service.spec.as_ref()) && fits(t, &as_it_was))
-        .map(|t| (t.version, as_it_was.clone()))
+        .filter(|t| has_no_driver(service.spec.as_ref()) && fits(t, &with_kept))
+        .map(|t| (t.version, with_kept.clone()))
         .or_else(|| {
             let newest_first = service.templates.iter().rev();
             let mut candidates = service.current_template().into_iter().chain(newest_first);
@@ -71,7 +60,11 @@ pub(super) fn set_current_template(
     service
         .templates
         .retain(|t| t.version != version && in_use.contains(&t.version));
-    service.templates.push(new_template(version, task, spec));
+    service.templates.push(Template {
+        version,
+        task,
+        endpoint: spec.endpoint.clone(),
+    });
 }
 
 /// Fills in the swarm's log driver if the task names none.
@@ -84,12 +77,4 @@ fn with_log_driver(task: Option<&TaskSpec>, default: Option<LogDriver>) -> Optio
 
 fn default_log_driver(context: &Context<'_>) -> Option<LogDriver> {
     context.world.cluster_spec()?.log_driver.clone()
-}
-
-fn new_template(version: u64, task: Option<TaskSpec>, spec: &ServiceSpec) -> Template {
-    Template {
-        version,
-        task,
-        endpoint: spec.endpoint.clone(),
-    }
 }

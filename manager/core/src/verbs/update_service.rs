@@ -6,7 +6,7 @@ use skep_proto::v1::{
     ContainerSpec, Kind, Replicated, ReplicatedJob, ScaleService, Service, ServiceSpec,
     UpdateService, UpdateStatus, service_spec::Mode, update_status,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::service::{check_conflicts, resolve_and_validate};
 use super::{
@@ -61,20 +61,16 @@ pub(super) fn update(
     }
     check_conflicts(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {
-        return Err(
-            Error::new(Code::Unsupported, "renaming services is not supported")
-                .at("name")
-                .on(object)
-                .hint("create a service with the new name, then remove this one"),
-        );
+        return Err(Error::unsupported("renaming services is not supported")
+            .at("name")
+            .on(object)
+            .hint("create a service with the new name, then remove this one"));
     }
     if spec.mode_name() != old.mode_name() {
-        return Err(
-            Error::new(Code::Unsupported, "service mode change is not allowed")
-                .at("mode")
-                .on(object)
-                .hint("remove the service and create it again in the other mode"),
-        );
+        return Err(Error::unsupported("service mode change is not allowed")
+            .at("mode")
+            .on(object)
+            .hint("remove the service and create it again in the other mode"));
     }
     keep_registry_auth(&old, &mut spec, &mut warnings);
     let meant = canonical_service_spec(&spec);
