@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, Value};
 use skep_proto::v1::{FieldDiff, ServiceSpec};
 
-use crate::descriptors::POOL;
+use crate::descriptors::to_dynamic;
 
 /// Maximum length of a value that is shown in full, in characters.
 const VALUE_LEN_MAX: usize = 200;
@@ -29,12 +28,7 @@ pub fn diff_fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> V
 
 fn flatten_spec(spec: Option<ServiceSpec>) -> BTreeMap<String, String> {
     let mut leaves = BTreeMap::new();
-    let Some(spec) = spec else { return leaves };
-    let message = POOL
-        .as_ref()
-        .and_then(|pool| pool.get_message_by_name("skep.v1.ServiceSpec"))
-        .and_then(|kind| DynamicMessage::decode(kind, spec.encode_to_vec().as_slice()).ok());
-    if let Some(message) = message {
+    if let Some(message) = spec.and_then(|spec| to_dynamic("skep.v1.ServiceSpec", &spec)) {
         flatten_message("", &message, &mut leaves);
     }
     leaves

@@ -166,19 +166,13 @@ fn remove_newer_fields(
             newer.push(UnsupportedField { level, path });
             continue;
         }
-        match message.get_field_mut(&field) {
-            Value::Message(inner) => remove_newer_fields(inner, above, &path, newer),
-            Value::List(values) => {
-                for inner in values.iter_mut().filter_map(Value::as_message_mut) {
-                    remove_newer_fields(inner, above, &path, newer);
-                }
-            }
-            Value::Map(values) => {
-                for inner in values.values_mut().filter_map(Value::as_message_mut) {
-                    remove_newer_fields(inner, above, &path, newer);
-                }
-            }
-            _ => {}
+        let values: Vec<&mut Value> = match message.get_field_mut(&field) {
+            Value::List(values) => values.iter_mut().collect(),
+            Value::Map(values) => values.values_mut().collect(),
+            value => vec![value],
+        };
+        for inner in values.into_iter().filter_map(Value::as_message_mut) {
+            remove_newer_fields(inner, above, &path, newer);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use prost::encoding::decode_varint;
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::MessageDescriptor;
 
 use super::{field_level, required_level_for_cron};
 use crate::descriptors::POOL;
@@ -28,10 +28,6 @@ static MESSAGES: LazyLock<BTreeMap<String, BTreeMap<u64, FieldLevelInfo>>> = Laz
 
 fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, FieldLevelInfo> {
     let field = |field: prost_reflect::FieldDescriptor| {
-        let inner = match field.kind() {
-            Kind::Message(inner) => Some(inner.full_name().to_owned()),
-            _ => None,
-        };
         let known = FieldLevelInfo {
             // The entries of a map are messages of their own, and as old as the map.
             level: if message.is_map_entry() {
@@ -40,7 +36,7 @@ fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, FieldLevelInfo
                 field_level(&field)
             },
             is_cron: field.name() == "cron",
-            message: inner,
+            message: field.kind().as_message().map(|m| m.full_name().to_owned()),
         };
         (field.number().into(), known)
     };

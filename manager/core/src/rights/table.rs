@@ -7,7 +7,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 use skep_proto::{Error, Result};
 
-use crate::descriptors::POOL;
+use crate::descriptors::to_dynamic;
 
 pub(super) const TEXT: &str = include_str!("fields.txt");
 
@@ -71,10 +71,7 @@ impl<'a> FieldAccessTable<'a> {
     /// `name` is the spec's message.
     pub fn rules_for(&self, name: &str, spec: &impl Message) -> Result<BTreeSet<&'a str>> {
         let name = format!("skep.v1.{name}");
-        let descriptor = POOL.as_ref().and_then(|p| p.get_message_by_name(&name));
-        let bytes = spec.encode_to_vec();
-        let spec = descriptor.and_then(|d| DynamicMessage::decode(d, bytes.as_slice()).ok());
-        let spec = spec.ok_or_else(|| {
+        let spec = to_dynamic(&name, spec).ok_or_else(|| {
             Error::internal(format!("cannot check access to the fields of {name}"))
         })?;
         let mut rules = BTreeSet::new();
