@@ -54,6 +54,8 @@ struct ContainerConnection {
 impl PendingReverseConnections {
     fn register(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<ContainerConnection>> {
         let mut orders = self.0.lock();
+        // A client that has given up leaves its entry behind, unless the node still calls back.
+        orders.retain(|_, client| !client.is_closed());
         if orders.len() >= ORDERS_MAX {
             let message = format!("{ORDERS_MAX} container connections are already being opened");
             return Err(Error::new(Code::Exhausted, message).hint("try again in a moment"));
@@ -156,23 +158,20 @@ async fn request_reverse_connection(
         task_id: reach.reference.clone(),
         reach: Some(reach.clone()),
     });
-    let connected = if is_queued {
-        tokio::select! {
-            () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
-            connected = tokio::time::timeout(CALL_TIMEOUT, callback) => match connected {
-                Ok(Ok(connection)) => Ok(connection),
-                Ok(Err(_)) | Err(_) => Err(Error::timeout(
-                    format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
-                )
-                .hint("the node may be running an older version: see skep node ls")),
-            },
-        }
-    } else {
+    if !is_queued {
         let message = format!("node {name} has stopped reading messages from the leader");
-        Err(Error::unavailable(message))
-    };
-    term.reaches.take(&id, node_id);
-    connected
+        return Err(Error::unavailable(message));
+    }
+    tokio::select! {
+        () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
+        connected = tokio::time::timeout(CALL_TIMEOUT, callback) => match connected {
+            Ok(Ok(connection)) => Ok(connection),
+            Ok(Err(_)) | Err(_) => Err(Error::timeout(
+                format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
+            )
+            .hint("the node may be running an older version: see skep node ls")),
+        },
+    }
 }
 
 impl ContainerConnector for Dispatcher {
@@ -216,4 +215,20 @@ fn relay_container_requests(
         Some((response, (!last).then_some((from, read))))
     })
     .boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clients_that_still_wait_count_towards_the_limit() {
+        let pending = PendingReverseConnections::default();
+        let register = |id: usize| pending.register(&id.to_string(), "node");
+        let mut waiting: Vec<_> = (0..ORDERS_MAX).map(|id| register(id).unwrap()).collect();
+        assert!(register(ORDERS_MAX).is_err());
+        waiting.pop();
+        assert!(register(ORDERS_MAX).is_ok());
+        assert!(pending.take("0", "node").is_some());
+    }
 }
