@@ -16,11 +16,11 @@ pub(super) fn plan_node_change(
     request: &WriteRequest,
     now: Nanos,
     seed: Seed,
-    foresee: SimulateFn,
+    simulate: SimulateFn,
 ) -> Result<PlanResponse> {
     let execution = verbs::execute(world, request, now, seed)?;
     let id = &execution.response.id;
-    let after = foresee(world, &execution.changes, "", now, seed).first;
+    let after = simulate(world, &execution.changes, "", now, seed).first;
     let host = |id: &str| after.node(id).map_or("", |node| node_name(node)).to_owned();
     let is_drained = after
         .node(id)

@@ -36,10 +36,10 @@ pub fn plan_write_request(
     request: &WriteRequest,
     now: Nanos,
     seed: Seed,
-    foresee: SimulateFn,
+    simulate: SimulateFn,
 ) -> Result<PlanResponse> {
     if let Some(Verb::UpdateNode(_)) = &request.verb {
-        return drain::plan_node_change(world, request, now, seed, foresee);
+        return drain::plan_node_change(world, request, now, seed, simulate);
     }
     let of_service = matches!(
         request.verb,
@@ -64,13 +64,13 @@ pub fn plan_write_request(
     let execution = verbs::execute(world, request, now, seed)?;
     let id = execution.response.id.clone();
     let before = world.service(&id).cloned();
-    let forecast = foresee(world, &execution.changes, &id, now, seed);
+    let simulation = simulate(world, &execution.changes, &id, now, seed);
     // Takes the spec from the write's response, because the simulation may have rolled it back.
     let after = match execution.response.object {
         Some(Object {
             object: Some(object::Object::Service(service)),
         }) => Some(service),
-        _ => forecast.last.service(&id).map(|s| (**s).clone()),
+        _ => simulation.last.service(&id).map(|s| (**s).clone()),
     };
     let mut response = PlanResponse {
         world_version: world.version(),
@@ -86,9 +86,9 @@ pub fn plan_write_request(
     response.after = after.map(redacted);
     let spec = |service: &Option<Service>| service.as_ref().and_then(|s| s.spec.clone());
     response.fields = diff::diff_fields(spec(&response.before), spec(&response.after));
-    add_task_actions(world, &forecast, &id, &mut response);
-    add_unschedulable_reasons(&forecast, &id, &mut response);
-    if forecast.cut_short {
+    add_task_actions(world, &simulation, &id, &mut response);
+    add_unschedulable_reasons(&simulation, &id, &mut response);
+    if simulation.cut_short {
         response.warnings.push(
             "the plan is incomplete because the change takes too many steps to simulate; tasks \
              are shown as of the last simulated step"
@@ -114,19 +114,19 @@ fn live_tasks_by_slot(world: &World, id: &str) -> BTreeMap<SlotKey, Arc<Task>> {
 
 fn add_task_actions(
     world: &World,
-    forecast: &SimulationResult,
+    simulation: &SimulationResult,
     id: &str,
     response: &mut PlanResponse,
 ) {
     let is_job = response.after.as_ref().is_some_and(Service::is_job);
     // A finished job has no live tasks, so for jobs the state right after the write is shown.
     let end = if is_job {
-        &forecast.first
+        &simulation.first
     } else {
-        &forecast.last
+        &simulation.last
     };
     let (old, new) = (live_tasks_by_slot(world, id), live_tasks_by_slot(end, id));
-    let first = forecast.first.tasks_of_service(id);
+    let first = simulation.first.tasks_of_service(id);
     let first: BTreeSet<&str> = first.map(|t| t.id()).collect();
     let host = |node_id: &str| {
         let node = world.node(node_id);
@@ -170,9 +170,9 @@ fn add_task_actions(
 }
 
 /// Collects the reasons why tasks would stay unplaced, without duplicates.
-fn add_unschedulable_reasons(forecast: &SimulationResult, id: &str, response: &mut PlanResponse) {
+fn add_unschedulable_reasons(simulation: &SimulationResult, id: &str, response: &mut PlanResponse) {
     let seen = &mut response.verdicts;
-    for task in forecast.last.tasks_of_service(id) {
+    for task in simulation.last.tasks_of_service(id) {
         // Skips tasks that only wait for services that have to start before theirs.
         if !task.is_live() || task.is_placed() || dependency_wait_message(task).is_some() {
             continue;

@@ -123,8 +123,8 @@ fn next_due_after(schedule: &BackupSchedule, after: Nanos) -> Nanos {
 
 /// Returns the first due time after another time; 0 if there is none.
 pub fn next_due_time(cron: &str, timezone: &str, after: Nanos) -> Nanos {
-    let timetable = parse_cron_schedule("", cron, timezone).ok();
-    timetable.and_then(|times| times.next(after)).unwrap_or(0)
+    let schedule = parse_cron_schedule("", cron, timezone).ok();
+    schedule.and_then(|times| times.next(after)).unwrap_or(0)
 }
 
 /// Plans the next backup after the schedule `before` was replaced by that of `cluster`.

@@ -20,15 +20,15 @@ pub struct Id(IdStorage);
 
 #[derive(Clone)]
 enum IdStorage {
-    Here(u8, [u8; SHORT_LEN_MAX]),
-    Elsewhere(Arc<str>),
+    Inline(u8, [u8; SHORT_LEN_MAX]),
+    Heap(Arc<str>),
 }
 
 impl Id {
     fn bytes(&self) -> &[u8] {
         match &self.0 {
-            IdStorage::Here(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            IdStorage::Elsewhere(text) => text.as_bytes(),
+            IdStorage::Inline(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            IdStorage::Heap(text) => text.as_bytes(),
         }
     }
 }
@@ -39,9 +39,9 @@ impl From<&str> for Id {
         match (bytes.get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(place), Ok(len)) => {
                 place.copy_from_slice(text.as_bytes());
-                Self(IdStorage::Here(len, bytes))
+                Self(IdStorage::Inline(len, bytes))
             }
-            _ => Self(IdStorage::Elsewhere(text.into())),
+            _ => Self(IdStorage::Heap(text.into())),
         }
     }
 }
@@ -52,8 +52,8 @@ impl Deref for Id {
     fn deref(&self) -> &str {
         match &self.0 {
             // Valid UTF-8, because it was created from a string.
-            IdStorage::Here(..) => std::str::from_utf8(self.bytes()).unwrap_or_default(),
-            IdStorage::Elsewhere(text) => text,
+            IdStorage::Inline(..) => std::str::from_utf8(self.bytes()).unwrap_or_default(),
+            IdStorage::Heap(text) => text,
         }
     }
 }
@@ -65,30 +65,30 @@ fn read_u64(bytes: &[u8; SHORT_LEN_MAX], at: usize) -> u64 {
     bytes.map_or(0, u64::from_be_bytes)
 }
 
-/// Compares inline ids by the eight bytes at each offset in `places`.
+/// Compares inline ids by the eight bytes at each of the `offsets`.
 fn compare_inline(
     a: &[u8; SHORT_LEN_MAX],
     b: &[u8; SHORT_LEN_MAX],
-    places: [usize; 4],
+    offsets: [usize; 4],
 ) -> Ordering {
-    for at in places {
+    for at in offsets {
         match read_u64(a, at).cmp(&read_u64(b, at)) {
             Ordering::Equal => {}
-            apart => return apart,
+            unequal => return unequal,
         }
     }
     Ordering::Equal
 }
 
 /// Offsets for a comparison from front to back; the last two overlap.
-const FORTH: [usize; 4] = [0, 8, 16, SHORT_LEN_MAX - 8];
+const FORWARD: [usize; 4] = [0, 8, 16, SHORT_LEN_MAX - 8];
 /// Offsets for ids of [`ID_LEN`] characters, from back to front.
-const BACK: [usize; 4] = [ID_LEN - 8, ID_LEN - 16, ID_LEN - 24, 0];
+const BACKWARD: [usize; 4] = [ID_LEN - 8, ID_LEN - 16, ID_LEN - 24, 0];
 
 impl PartialEq for Id {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
-            (IdStorage::Here(a_len, a), IdStorage::Here(b_len, b)) => a_len == b_len && a == b,
+            (IdStorage::Inline(a_len, a), IdStorage::Inline(b_len, b)) => a_len == b_len && a == b,
             _ => self.bytes() == other.bytes(),
         }
     }
@@ -106,11 +106,13 @@ impl Ord for Id {
     fn cmp(&self, other: &Self) -> Ordering {
         const FULL: u8 = ID_LEN as u8;
         match (&self.0, &other.0) {
-            (IdStorage::Here(FULL, a), IdStorage::Here(FULL, b)) => compare_inline(a, b, BACK),
-            (IdStorage::Here(FULL, _), _) => Ordering::Greater,
-            (_, IdStorage::Here(FULL, _)) => Ordering::Less,
-            (IdStorage::Here(a_len, a), IdStorage::Here(b_len, b)) => {
-                compare_inline(a, b, FORTH).then(a_len.cmp(b_len))
+            (IdStorage::Inline(FULL, a), IdStorage::Inline(FULL, b)) => {
+                compare_inline(a, b, BACKWARD)
+            }
+            (IdStorage::Inline(FULL, _), _) => Ordering::Greater,
+            (_, IdStorage::Inline(FULL, _)) => Ordering::Less,
+            (IdStorage::Inline(a_len, a), IdStorage::Inline(b_len, b)) => {
+                compare_inline(a, b, FORWARD).then(a_len.cmp(b_len))
             }
             _ => self.bytes().cmp(other.bytes()),
         }
@@ -120,8 +122,8 @@ impl Ord for Id {
 impl Hash for Id {
     fn hash<H: Hasher>(&self, state: &mut H) {
         match &self.0 {
-            IdStorage::Here(_, bytes) => FORTH.map(|at| read_u64(bytes, at)).hash(state),
-            IdStorage::Elsewhere(text) => text.hash(state),
+            IdStorage::Inline(_, bytes) => FORWARD.map(|at| read_u64(bytes, at)).hash(state),
+            IdStorage::Heap(text) => text.hash(state),
         }
     }
 }

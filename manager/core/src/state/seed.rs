@@ -11,7 +11,7 @@ pub use rand_chacha::rand_core::Rng;
 pub(super) const ID_LEN: usize = 25;
 /// Lengths of the suffix of a task id, which encodes its creation: the state's version, and the
 /// task's number within that decision.
-const MADE_LEN: (usize, usize) = (7, 3);
+const SUFFIX_LEN: (usize, usize) = (7, 3);
 
 /// Seed of all random choices of one decision: ids and tie-breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,9 +50,9 @@ impl Seed {
     /// each other in tables.
     pub fn generate_task_id(self, version: u64, number: u64) -> String {
         let mut id = self.id("task", &number.to_string());
-        id.truncate(ID_LEN - MADE_LEN.0 - MADE_LEN.1);
-        push_base36(&mut id, version, MADE_LEN.0);
-        push_base36(&mut id, number, MADE_LEN.1);
+        id.truncate(ID_LEN - SUFFIX_LEN.0 - SUFFIX_LEN.1);
+        push_base36(&mut id, version, SUFFIX_LEN.0);
+        push_base36(&mut id, number, SUFFIX_LEN.1);
         id
     }
 }

@@ -27,8 +27,8 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
         return Err(stopped_error(found).on(object));
     }
     let mut service = (**found).clone();
-    let goes_on = job::runs_in_progress(found).last().map(|r| r.iteration);
-    match (goes_on, job::concurrency(found)) {
+    let in_progress = job::runs_in_progress(found).last().map(|r| r.iteration);
+    match (in_progress, job::concurrency(found)) {
         (Some(run), Concurrency::Forbid) => {
             return Err(Error::precondition(format!(
                 "run {run} of job {name} is still in progress, and its runs must not overlap"

@@ -1,5 +1,5 @@
-//! Room for services in the log. A service is stored with the settings of its running tasks and with
-//! its previous spec. One that is too large for all of that lets go of what it can do without, so that
+//! Size limits of services in the log. A service is stored with the settings of its running tasks and with
+//! its previous spec. One that is too large for all of that drops what it can do without, so that
 //! large services can be changed, too.
 
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> 
         }
         *change = put_change(smaller);
     }
-    // What the services let go of may have had the last reference to a revision of a secret or config.
+    // The dropped parts may have had the last reference to a revision of a secret or config.
     let after = changes.iter().filter_map(stored_service);
     let both = after.filter_map(|after| Some((&**world.service(after.id())?, Some(after))));
     let mut unused = references::remove_unused_revisions(context, both, None);
@@ -64,7 +64,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> 
     execution.with_related_objects(response.related)
 }
 
-/// Fails if there is no room for the service.
+/// Fails if the service is too large for a log entry.
 pub(super) fn check_service_fits(world: &World, service: &Service) -> Result<()> {
     if fits_in_log(world, service) {
         return Ok(());
@@ -109,7 +109,7 @@ fn shrink_service(world: &World, service: &Service) -> Service {
     service
 }
 
-/// Whether the log has room for the service. One that is stored may keep its size.
+/// Whether the service fits into a log entry. One that is stored may keep its size.
 fn fits_in_log(world: &World, service: &Service) -> bool {
     let bytes = service.encoded_len();
     if bytes <= CHANGE_BYTES_MAX || bytes > SERVICE_BYTES_MAX {

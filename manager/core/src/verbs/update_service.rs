@@ -73,9 +73,9 @@ pub(super) fn update(
             .hint("remove the service and create it again in the other mode"));
     }
     keep_registry_auth(&old, &mut spec, &mut warnings);
-    let meant = canonical_service_spec(&spec);
-    let is_changed = old != meant;
-    let mut service = replace_spec(context, found, old, meant.clone());
+    let canonical = canonical_service_spec(&spec);
+    let is_changed = old != canonical;
+    let mut service = replace_spec(context, found, old, canonical.clone());
     if is_changed {
         service.followed_image = follow_image::follow_status_after_update(found, &service);
     } else if renew && !is_updating(found) {
@@ -86,7 +86,7 @@ pub(super) fn update(
     if !renew {
         spec = keep_original_form(found, spec);
     }
-    service.wording = original_spec(spec, &meant);
+    service.wording = original_spec(spec, &canonical);
     let abandoned = home::unbind_slots(context, &mut service, &verb.reset_homes)?;
     let mut changes = build_response(context, found, service).changes;
     changes.extend(abandoned.into_iter().map(put_change));

@@ -151,8 +151,8 @@ fn begin_recovery(
     }
     ensure_volume_not_in_use(world, found)?;
     let group = VolumeGroup::for_lost_volume(world, found);
-    let refused = |node: &str, obstacle: &MoveBlocker| {
-        let (why, hint) = obstacle.explain(node);
+    let refused = |node: &str, blocker: &MoveBlocker| {
+        let (why, hint) = blocker.explain(node);
         Error::precondition(format!("cannot recover volume {name}: {why}")).hint(hint)
     };
     let begun = found
@@ -161,8 +161,8 @@ fn begin_recovery(
     let begun = begun.filter(|node| group.blocker_for_node(world, node, context.now).is_none());
     let node = if !reference.is_empty() {
         let node = resolve::node(world, reference)?;
-        if let Some(obstacle) = group.blocker_for_node(world, node, context.now) {
-            return Err(refused(node_name(node), &obstacle));
+        if let Some(blocker) = group.blocker_for_node(world, node, context.now) {
+            return Err(refused(node_name(node), &blocker));
         }
         node
     } else if let Some(node) = begun {
@@ -171,7 +171,7 @@ fn begin_recovery(
         group
             .best_node(world, context.now)
             .map_err(|nearest| match nearest {
-                Some((node, obstacle)) => refused(&node, &obstacle),
+                Some((node, blocker)) => refused(&node, &blocker),
                 None => {
                     Error::precondition(format!("cannot recover volume {name}: no suitable node"))
                 }
@@ -415,15 +415,15 @@ fn start_move(
         let message = format!("volume {name} cannot be moved: {why}");
         return Err(Error::precondition(message));
     }
-    if let Some(obstacle) = group.blocker_for_node(&world, to, context.now) {
+    if let Some(blocker) = group.blocker_for_node(&world, to, context.now) {
         let subject = if group.task.is_empty() {
             "its service"
         } else {
             &group.task
         };
-        return Err(match &obstacle {
+        return Err(match &blocker {
             MoveBlocker::Copy(_) => {
-                let (why, hint) = obstacle.explain(target);
+                let (why, hint) = blocker.explain(target);
                 Error::precondition(why).hint(hint)
             }
             MoveBlocker::Busy(why) | MoveBlocker::Unsuitable(why) => {

@@ -90,10 +90,10 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 moving.set_reason("", why);
             } else if !is_same {
                 moving.fail("its tasks now mount additional volumes", stays(), now);
-            } else if let Some(obstacle @ (MoveBlocker::Busy(_) | MoveBlocker::Unsuitable(_))) =
+            } else if let Some(blocker @ (MoveBlocker::Busy(_) | MoveBlocker::Unsuitable(_))) =
                 group.blocker_for_node(world, target, now)
             {
-                moving.fail(&obstacle.explain(node_name(target)).0, stays(), now);
+                moving.fail(&blocker.explain(node_name(target)).0, stays(), now);
             } else {
                 moving.set_reason("", String::new());
                 moving.state.stopped_at_ns = now;

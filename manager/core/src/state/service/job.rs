@@ -72,7 +72,7 @@ pub(in crate::state) fn parse_cron_schedule(
     cron: &str,
     zone: &str,
 ) -> Result<CronSchedule> {
-    CronSchedule::parse(cron, zone).map_err(|unreadable| match unreadable {
+    CronSchedule::parse(cron, zone).map_err(|error| match error {
         ScheduleError::Cron(why) => {
             Error::invalid(format!("{field}.cron"), format!("{cron:?} {why}")).hint(
                 "use five fields such as \"0 3 * * *\" (minute, hour, day, month, weekday), or \
@@ -222,8 +222,8 @@ pub fn trigger_if_due(service: &mut Service, now: Nanos) -> Option<TriggerOutcom
     if planned == 0 || planned > now || schedule.suspended || service.is_stopped() {
         return None;
     }
-    let timetable = CronSchedule::parse(&schedule.cron, &schedule.timezone).ok();
-    let next_after = |at| timetable.as_ref().and_then(|t| t.next(at));
+    let cron = CronSchedule::parse(&schedule.cron, &schedule.timezone).ok();
+    let next_after = |at| cron.as_ref().and_then(|t| t.next(at));
     let (mut last, mut due, mut next) = (planned, 1u64, next_after(planned));
     while let Some(at) = next
         && at <= now

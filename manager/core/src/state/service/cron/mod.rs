@@ -59,12 +59,12 @@ impl CronSchedule {
                 .and_then(|(name, data)| TimeZone::tzif(name, data).ok())
                 .ok_or(ScheduleError::Zone)?
         };
-        let timetable = Self { expressions, zone };
-        let never = |fields: &CronFields| timetable.next_for_fields(fields, 0).is_none();
-        if timetable.expressions.iter().any(never) {
+        let schedule = Self { expressions, zone };
+        let never = |fields: &CronFields| schedule.next_for_fields(fields, 0).is_none();
+        if schedule.expressions.iter().any(never) {
             return Err(ScheduleError::Cron("never matches any date".to_owned()));
         }
-        Ok(timetable)
+        Ok(schedule)
     }
 
     /// Returns the first due time after `after`; `None` if there is none.
