@@ -25,6 +25,16 @@ pub(crate) fn status_applied_at(task: &Task) -> Nanos {
     task.status.as_ref().map_or(0, |s| s.applied_at_ns)
 }
 
+/// Returns the message in the task's status; empty if it has none.
+pub(crate) fn status_message(task: &Task) -> &str {
+    task.status.as_ref().map_or("", |s| s.message.as_str())
+}
+
+/// Returns the error in the task's status; empty if it has none.
+pub(crate) fn status_error(task: &Task) -> &str {
+    task.status.as_ref().map_or("", |s| s.error.as_str())
+}
+
 /// Whether the node is connected, and neither paused nor drained.
 pub(crate) fn is_active_node(node: &Node) -> bool {
     node.state() == NodeState::Ready && node.availability() == Availability::Active

@@ -2,25 +2,23 @@
 //! slots may follow. These keep their tasks until the canaries are promoted.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, UpdateConfig, UpdateStatus, update_status::State};
+use skep_proto::v1::{UpdateStatus, update_status::State};
 
-use super::progress::RolloutProgress;
+use super::progress::Rollout;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::PlanDraft;
 use crate::state::update_phase::is_in_canary_phase;
 
-/// Returns how many more slots may become canaries; unlimited if the update holds back no slots.
-pub(super) fn remaining_canaries(
-    service: &Service,
-    config: &UpdateConfig,
-    progress: &RolloutProgress,
-) -> usize {
-    if !is_in_canary_phase(service) || config.canary >= progress.slots {
-        return usize::MAX;
+impl Rollout<'_> {
+    /// Returns how many more slots may become canaries; unlimited if the update holds back no slots.
+    pub fn remaining_canaries(&self) -> usize {
+        if !is_in_canary_phase(self.service) || self.config.canary >= self.slots {
+            return usize::MAX;
+        }
+        let canaries = usize::try_from(self.config.canary).unwrap_or(usize::MAX);
+        canaries.saturating_sub(self.touched)
     }
-    let canaries = usize::try_from(config.canary).unwrap_or(usize::MAX);
-    canaries.saturating_sub(progress.touched)
 }
 
 impl Planner {
@@ -28,50 +26,44 @@ impl Planner {
     pub(super) fn advance_canaries(
         &mut self,
         draft: &mut PlanDraft,
-        service: &Service,
-        config: &UpdateConfig,
-        status: &UpdateStatus,
-        progress: &RolloutProgress,
+        rollout: &Rollout<'_>,
     ) -> bool {
+        let (service, config, status) = (rollout.service, &rollout.config, rollout.status);
         let watching = status.state() == State::Canary;
-        let holding = remaining_canaries(service, config, progress) == 0;
-        let at_rest = holding && progress.is_monitoring_done();
+        let holding = rollout.remaining_canaries() == 0;
+        let at_rest = holding && rollout.is_monitoring_done();
         if !(watching || at_rest) {
             return false;
         }
-        let failures = progress.failure_count(status);
-        let by_itself = config.auto_promote && failures == 0 && progress.is_monitoring_done();
+        let failures = rollout.failure_count();
+        let by_itself = config.auto_promote && failures == 0 && rollout.is_monitoring_done();
         // If the service was changed to have no canaries, they count as promoted.
         if by_itself || (watching && config.canary == 0) {
             let status = UpdateStatus {
                 state: State::Updating.into(),
                 promoted: true,
-                done: progress.finished_slots(status),
+                done: rollout.finished_slots(),
                 message: "update in progress: the canaries were promoted automatically".to_owned(),
                 ..status.clone()
             };
             self.set_update_status(draft, service, status);
-            return true;
-        }
-        if !watching {
+        } else if !watching {
             let name = service.name();
-            let mut well = format!("{} of {} tasks are new", progress.touched, progress.slots);
+            let mut counts = format!("{} of {} tasks are new", rollout.touched, rollout.slots);
             if failures > 0 {
-                well.push_str(&format!(", {failures} failed"));
+                counts.push_str(&format!(", {failures} failed"));
             }
             let status = UpdateStatus {
                 state: State::Canary.into(),
-                done: progress.finished_slots(status),
+                done: rollout.finished_slots(),
                 message: format!(
-                    "canary: {well}; continue with skep service promote {name}, or revert \
+                    "canary: {counts}; continue with skep service promote {name}, or revert \
                      with skep service abort {name}"
                 ),
                 ..status.clone()
             };
             self.set_update_status(draft, service, status);
-            return true;
-        }
-        if let Some(at) = progress.next_check_at(draft.now) {
+        } else if let Some(at) = rollout.next_check_at(draft.now) {
             self.dirty
                 .set_timer(at, TimerTarget::Service(service.id().into()));
         }

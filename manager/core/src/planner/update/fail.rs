@@ -6,15 +6,16 @@ use std::sync::Arc;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    FailureAction, Service, ServiceSpec, Task, TaskState, Template, UpdateConfig, UpdateStatus,
+    FailureAction, Service, ServiceSpec, Task, TaskState, Template, UpdateStatus,
     update_status::State,
 };
 
-use super::progress::RolloutProgress;
+use super::progress::Rollout;
 use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::Planner;
 use crate::planner::draft::{PlanDraft, UpdateFailures};
 use crate::planner::follow_image::{is_auto_update_in_progress, record_rollback};
+use crate::planner::lookup::{status_error, status_message};
 use crate::state::service::requires_task_replacement;
 use crate::state::service::sleep::was_woken_for_update;
 use crate::state::update_phase::{active_update_config, is_awaiting_promotion, started_at};
@@ -74,11 +75,9 @@ impl Planner {
     pub(super) fn apply_failure_action(
         &mut self,
         draft: &mut PlanDraft,
-        service: &Service,
-        config: &UpdateConfig,
-        status: &UpdateStatus,
-        progress: &RolloutProgress,
+        rollout: &Rollout<'_>,
     ) -> bool {
+        let (service, config, status) = (rollout.service, &rollout.config, rollout.status);
         let back = status.state() == State::RollbackStarted;
         // Nobody would resume an automatic update. One that woke its service would keep it awake
         // without a task that works.
@@ -87,13 +86,13 @@ impl Planner {
             FailureAction::Pause if !back && cannot_pause => FailureAction::Rollback,
             action => action,
         };
-        let failures = progress.failure_count(status);
+        let failures = rollout.failure_count();
         #[allow(clippy::cast_precision_loss)]
         let ratio = failures as f64 / status.slots.max(1) as f64;
         if failures == 0 || action == FailureAction::Continue || ratio <= config.max_failure_ratio {
             return false;
         }
-        let (task, mut why) = self.last_failure(draft, config, status, progress);
+        let (task, mut why) = last_failure(draft, rollout);
         let first = match status.first_failure.as_str() {
             "" if !back => why.trim_start_matches(": ").to_owned(),
             first => first.to_owned(),
@@ -128,37 +127,13 @@ impl Planner {
             message: format!("{what} due to failure or early termination of task {task}{why}"),
             failures,
             failed_task: task,
-            done: progress.finished_slots(status),
+            done: rollout.finished_slots(),
             by_operator: false,
             first_failure: first,
             ..status.clone()
         };
         self.set_update_status(draft, service, status);
         true
-    }
-
-    /// Returns the last task that failed, and the reason as the continuation of a sentence.
-    pub(super) fn last_failure(
-        &self,
-        draft: &PlanDraft,
-        config: &UpdateConfig,
-        status: &UpdateStatus,
-        progress: &RolloutProgress,
-    ) -> (String, String) {
-        let late = progress.late.as_ref();
-        if let Some(task) = late.and_then(|key| draft.live_tasks(key).pop()) {
-            let limit = format_duration(progress_deadline_ns(config).unwrap_or_default());
-            let what = match not_running_reason(&task) {
-                "" => task.state().word(),
-                why => why,
-            };
-            let name = task.short_name();
-            let why = format!(": {name} is still not running after {limit}: {what}");
-            return (task.id().to_owned(), why);
-        }
-        let task = draft.world.task(&status.failed_task);
-        let why = task.map(|t| format!(": {}", describe_task_exit(t)));
-        (status.failed_task.clone(), why.unwrap_or_default())
     }
 
     fn roll_back(
@@ -200,25 +175,40 @@ impl Planner {
     }
 }
 
+/// Returns the last task that failed, and the reason as the continuation of a sentence.
+pub(super) fn last_failure(draft: &PlanDraft, rollout: &Rollout<'_>) -> (String, String) {
+    let late = rollout.late.as_ref();
+    if let Some(task) = late.and_then(|key| draft.live_tasks(key).pop()) {
+        let limit = format_duration(progress_deadline_ns(&rollout.config).unwrap_or_default());
+        let what = not_running_reason(&task).unwrap_or(task.state().word());
+        let name = task.short_name();
+        let why = format!(": {name} is still not running after {limit}: {what}");
+        return (task.id().to_owned(), why);
+    }
+    let id = &rollout.status.failed_task;
+    let task = draft.world.task(id);
+    let why = task.map(|t| format!(": {}", describe_task_exit(t)));
+    (id.clone(), why.unwrap_or_default())
+}
+
 /// Describes how a task ended, and why.
 fn describe_task_exit(task: &Task) -> String {
     let what = format!("{} is {}", task.short_name(), task.state().word());
     match not_running_reason(task) {
-        "" => what,
-        why => format!("{what}: {why}"),
+        None => what,
+        Some(why) => format!("{what}: {why}"),
     }
 }
 
 /// Returns the reason why a task does not run, as far as it is known.
-fn not_running_reason(task: &Task) -> &str {
-    let status = task.status.as_ref();
+fn not_running_reason(task: &Task) -> Option<&str> {
     let verdict = task.verdict.as_ref().map_or("", |v| v.summary.as_str());
-    let error = status.map_or("", |s| s.error.as_str());
-    let message = status
-        .filter(|_| !task.is_terminal())
-        .map_or("", |s| s.message.as_str());
-    [verdict, error, message]
+    let message = if task.is_terminal() {
+        ""
+    } else {
+        status_message(task)
+    };
+    [verdict, status_error(task), message]
         .into_iter()
         .find(|text| !text.is_empty())
-        .unwrap_or_default()
 }

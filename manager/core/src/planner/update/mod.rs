@@ -15,16 +15,16 @@ mod status;
 mod stop_first_fallback;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, TaskState, UpdateConfig, UpdateOrder, UpdateStatus};
+use skep_proto::v1::{Service, TaskState, UpdateConfig, UpdateOrder};
 
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
 use super::task_records::NewTask;
 use super::{Planner, TaskActionCause};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
-use crate::state::update_phase::{active_update_config, is_paused, is_updating};
+use crate::state::update_phase::{is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
-use progress::RolloutProgress;
+use progress::Rollout;
 
 pub(super) use fail::count_failure;
 
@@ -47,7 +47,7 @@ impl Planner {
             return;
         };
         let behind = index.outdated.len() + index.unreachable.len();
-        let status = service.update_status.clone();
+        let status = service.update_status.as_ref();
         let Some(status) = status.filter(|_| is_updating(service)) else {
             if behind > 0 {
                 self.begin_update(draft, service, behind);
@@ -57,46 +57,42 @@ impl Planner {
         if is_paused(service) {
             return;
         }
-        let config = active_update_config(service);
-        let progress = RolloutProgress::new(index, &config, &status, draft.now);
-        if progress.slots > status.slots {
-            let slots = progress.slots;
-            self.set_update_status(draft, service, UpdateStatus { slots, ..status });
+        let rollout = Rollout::new(index, service, status, draft.now);
+        if rollout.slots > status.slots {
+            let mut status = status.clone();
+            status.slots = rollout.slots;
+            return self.set_update_status(draft, service, status);
+        }
+        if self.apply_failure_action(draft, &rollout) {
             return;
         }
-        if self.apply_failure_action(draft, service, &config, &status, &progress) {
+        if rollout.is_finished() {
+            return self.complete_update(draft, &rollout);
+        }
+        if self.advance_canaries(draft, &rollout) {
             return;
         }
-        if progress.is_finished() {
-            self.complete_update(draft, service, &status, &progress);
-            return;
-        }
-        if self.advance_canaries(draft, service, &config, &status, &progress) {
-            return;
-        }
-        let done = progress.finished_slots_rounded(&status);
+        let done = rollout.finished_slots_rounded();
         if status.done != done {
-            self.set_update_status(draft, service, UpdateStatus { done, ..status });
-            return;
+            let mut status = status.clone();
+            status.done = done;
+            return self.set_update_status(draft, service, status);
         }
-        let room = progress
-            .remaining_parallelism(&config)
-            .min(canary::remaining_canaries(service, &config, &progress));
-        let indexes = self.slot_indexes.get(&service.id().into()).into_iter();
-        let next: Vec<SlotKey> = indexes
-            .flat_map(|f| &f.outdated)
-            .take(room)
-            .cloned()
-            .collect();
+        let most = rollout
+            .remaining_parallelism()
+            .min(rollout.remaining_canaries());
+        let index = self.slot_indexes.get(&service.id().into());
+        let outdated = index.into_iter().flat_map(|index| &index.outdated);
+        let next: Vec<SlotKey> = outdated.take(most).cloned().collect();
         for key in &next {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().into());
                 return;
             }
-            self.update_slot(draft, service, key, config.order());
+            self.update_slot(draft, service, key, rollout.config.order());
         }
         if next.is_empty()
-            && let Some(at) = progress.next_check_at(draft.now)
+            && let Some(at) = rollout.next_check_at(draft.now)
         {
             self.dirty
                 .set_timer(at, TimerTarget::Service(service.id().into()));

@@ -1,19 +1,23 @@
 //! Progress of an update, computed from the service's slots.
 
-use skep_proto::v1::{UpdateConfig, UpdateStatus};
+use skep_proto::v1::{Service, UpdateConfig, UpdateStatus};
 
 use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::slot_index::SlotIndex;
 use crate::planner::task_records::slot_key;
+use crate::state::update_phase::active_update_config;
 use crate::state::{Nanos, SlotKey};
 
 /// Maximum number of times that progress is stored per update,
 /// because each is a log entry with the whole service in it.
 const STEPS: u64 = 100;
 
-/// Snapshot of an update's progress.
+/// Snapshot of an update: its settings, its stored status, and its progress.
 #[derive(Debug)]
-pub(super) struct RolloutProgress {
+pub(super) struct Rollout<'a> {
+    pub service: &'a Service,
+    pub config: UpdateConfig,
+    pub status: &'a UpdateStatus,
     /// Number of slots in the update, whether already replaced or not.
     pub slots: u64,
     /// Number of slots that have a new task, or had one.
@@ -30,7 +34,6 @@ pub(super) struct RolloutProgress {
     pub late: Option<SlotKey>,
     /// Start times of the slots that are still in their monitor period, in order.
     watched: Vec<Nanos>,
-    monitor_ns: Nanos,
     /// Number of slots whose new task began to run within the last
     /// update delay, and when that delay ends for the first of them.
     resting: (usize, Option<Nanos>),
@@ -38,28 +41,28 @@ pub(super) struct RolloutProgress {
     late_at: Option<Nanos>,
 }
 
-impl RolloutProgress {
+impl<'a> Rollout<'a> {
     pub fn new(
         index: &SlotIndex,
-        config: &UpdateConfig,
-        status: &UpdateStatus,
+        service: &'a Service,
+        status: &'a UpdateStatus,
         now: Nanos,
     ) -> Self {
-        let monitor_ns = monitor_period_ns(config);
+        let config = active_update_config(service);
         let since = |ns: Nanos| (now.saturating_sub(ns).saturating_add(1), slot_key("", 0));
-        let watched = index.done.range(since(monitor_ns)..);
+        let watched = index.done.range(since(monitor_period_ns(&config))..);
         let watched: Vec<Nanos> = watched.map(|(at, _)| *at).collect();
         let delay_ns = config.delay_ns.max(0);
-        let mut resting = index.done.range(since(delay_ns)..).map(|(at, _)| *at);
+        let resting = index.done.range(since(delay_ns)..);
+        let first = resting.clone().next();
         let resting = match delay_ns {
             0 => (0, None),
-            _ => {
-                let first = resting.next();
-                let due = first.map(|at| at.saturating_add(delay_ns));
-                (usize::from(first.is_some()) + resting.count(), due)
-            }
+            _ => (
+                resting.count(),
+                first.map(|(at, _)| at.saturating_add(delay_ns)),
+            ),
         };
-        let (overdue, late, late_at) = match progress_deadline_ns(config) {
+        let (overdue, late, late_at) = match progress_deadline_ns(&config) {
             None => (0, None, None),
             // Resuming an update restarts the progress deadline of all slots.
             Some(ns) if status.state_since_ns.saturating_add(ns) > now => {
@@ -78,6 +81,9 @@ impl RolloutProgress {
         let behind = index.outdated.len() + index.unreachable.len();
         let touched = index.in_flight.len() + index.done.len();
         Self {
+            service,
+            config,
+            status,
             slots: ((behind + touched) as u64).max(status.slots),
             touched,
             through: index.done.len() - watched.len(),
@@ -86,7 +92,6 @@ impl RolloutProgress {
             overdue,
             late,
             watched,
-            monitor_ns,
             resting,
             late_at,
         }
@@ -103,37 +108,37 @@ impl RolloutProgress {
     }
 
     /// Returns the number of failed tasks, overdue ones included.
-    pub fn failure_count(&self, status: &UpdateStatus) -> u64 {
-        status.failures.saturating_add(self.overdue as u64)
+    pub fn failure_count(&self) -> u64 {
+        self.status.failures.saturating_add(self.overdue as u64)
     }
 
     /// Returns how many more slots may be replaced now.
-    pub fn remaining_parallelism(&self, config: &UpdateConfig) -> usize {
-        match usize::try_from(config.parallelism) {
+    pub fn remaining_parallelism(&self) -> usize {
+        match usize::try_from(self.config.parallelism) {
             Ok(0) | Err(_) => usize::MAX,
             Ok(parallelism) => parallelism.saturating_sub(self.coming + self.resting.0),
         }
     }
 
     /// Returns the exact number of finished slots.
-    pub fn finished_slots(&self, status: &UpdateStatus) -> u64 {
-        (self.through as u64).min(status.slots)
+    pub fn finished_slots(&self) -> u64 {
+        (self.through as u64).min(self.status.slots)
     }
 
     /// Returns the number of finished slots, rounded down so that it is not stored too often.
-    pub fn finished_slots_rounded(&self, status: &UpdateStatus) -> u64 {
-        let done = self.finished_slots(status);
-        let step = (status.slots / STEPS).max(1);
+    pub fn finished_slots_rounded(&self) -> u64 {
+        let done = self.finished_slots();
+        let step = (self.status.slots / STEPS).max(1);
         // The stored number never decreases, even when a slot is removed.
-        (done - done % step).max(status.done)
+        (done - done % step).max(self.status.done)
     }
 
     /// Returns when to re-evaluate the update even if nothing changes.
     pub fn next_check_at(&self, now: Nanos) -> Option<Nanos> {
         let step = usize::try_from((self.slots / STEPS).max(1)).unwrap_or(usize::MAX);
-        let to_say = step - self.through % step;
-        let through = self.watched.get(to_say - 1).or(self.watched.last());
-        let through = through.map(|at| at.saturating_add(self.monitor_ns));
+        let until_stored = step - self.through % step;
+        let through = self.watched.get(until_stored - 1).or(self.watched.last());
+        let through = through.map(|at| at.saturating_add(monitor_period_ns(&self.config)));
         let rested = self.resting.1.filter(|_| self.behind > 0);
         let times = [through, rested, self.late_at].into_iter().flatten();
         times.filter(|at| *at > now).min()

@@ -3,10 +3,10 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 
-use super::progress::RolloutProgress;
+use super::fail::last_failure;
+use super::progress::Rollout;
 use crate::planner::draft::PlanDraft;
 use crate::planner::{DecisionReason, Planner};
-use crate::state::update_phase::active_update_config;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut PlanDraft, service: &Service, slots: usize) {
@@ -21,22 +21,16 @@ impl Planner {
         self.set_update_status(draft, service, status);
     }
 
-    pub(super) fn complete_update(
-        &mut self,
-        draft: &mut PlanDraft,
-        service: &Service,
-        status: &UpdateStatus,
-        progress: &RolloutProgress,
-    ) {
+    pub(super) fn complete_update(&mut self, draft: &mut PlanDraft, rollout: &Rollout<'_>) {
+        let status = rollout.status;
         let (state, mut message) = match status.state() {
             State::RollbackStarted => (State::RollbackCompleted, "rollback completed".to_owned()),
             _ => (State::Completed, "update completed".to_owned()),
         };
-        let failures = progress.failure_count(status);
+        let failures = rollout.failure_count();
         let mut failed_task = status.failed_task.clone();
         if failures > 0 {
-            let (task, why) =
-                self.last_failure(draft, &active_update_config(service), status, progress);
+            let (task, why) = last_failure(draft, rollout);
             message.push_str(&format!(
                 " with failures: {failures} of {} tasks, most recently task {task}{why}",
                 status.slots
@@ -54,10 +48,10 @@ impl Planner {
             message,
             failures,
             failed_task,
-            done: progress.finished_slots(status),
+            done: rollout.finished_slots(),
             ..status.clone()
         };
-        self.set_update_status(draft, service, status);
+        self.set_update_status(draft, rollout.service, status);
     }
 
     pub(super) fn set_update_status(
@@ -66,14 +60,12 @@ impl Planner {
         service: &Service,
         mut status: UpdateStatus,
     ) {
-        let before = draft
-            .service(service.id())
-            .and_then(|s| s.update_status.clone());
-        if before.as_ref().map(|s| s.state) != Some(status.state) {
+        let stored = draft.world.service(service.id());
+        let before = stored.and_then(|s| s.update_status.as_ref());
+        if before.map(|s| s.state) != Some(status.state) {
             status.state_since_ns = draft.now;
         }
-        let said = |s: &UpdateStatus| (s.state, s.message.clone());
-        if before.as_ref().map(said) != Some(said(&status)) {
+        if before.is_none_or(|s| s.state != status.state || s.message != status.message) {
             draft.reasons.push(DecisionReason::Update {
                 service: service.name().to_owned(),
                 message: status.message.clone(),
