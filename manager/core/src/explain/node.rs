@@ -40,14 +40,7 @@ pub(super) fn engine_fault(node: &Node) -> Option<String> {
     Some(format!("its engine cannot be used: {error}"))
 }
 
-/// Returns all problems of a ready node, as one sentence; `None` if it has none.
-pub(super) fn describe_faults(node: &Node) -> Option<String> {
-    let duplicate = duplicate_identity_warning(node).map(str::to_owned);
-    let faults: Vec<String> = engine_fault(node).into_iter().chain(duplicate).collect();
-    (!faults.is_empty()).then(|| faults.join("; "))
-}
-
-/// Returns the consequences of a ready node's [`describe_faults`], and their remedies.
+/// Returns the consequences of a ready node's faults, and their remedies.
 pub(super) fn fault_notes(node: &Node) -> Vec<String> {
     let mut notes = Vec::new();
     if node.state() != NodeState::Ready {
@@ -143,10 +136,10 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
     let live = world.tasks_on_node(node.id()).filter(|task| task.is_live());
     let tasks: Vec<Task> = live.map(|task| (**task).clone()).collect();
     let name = node_display_name(node);
-    let well = tasks
+    let running = tasks
         .iter()
         .filter(|task| task.state() == task.target_state() && !is_task_status_stale(world, task));
-    let (running, desired) = (count_u64(well), count_u64(tasks.iter()));
+    let (running, desired) = (count_u64(running), count_u64(tasks.iter()));
     let mut notes = Vec::new();
     if let Some(problem) = node_problem(node, now) {
         notes.push(problem.what);
@@ -185,7 +178,11 @@ pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
             let ago = format_duration(now.saturating_sub(since));
             format!("has been down for {ago}: it is not responding to the managers")
         }
-        NodeState::Ready => describe_faults(node)?,
+        NodeState::Ready => {
+            let duplicate = duplicate_identity_warning(node).map(str::to_owned);
+            let faults = engine_fault(node).into_iter().chain(duplicate);
+            faults.reduce(|first, second| format!("{first}; {second}"))?
+        }
         NodeState::Suspect | NodeState::Unknown => unknown_node_state_note(node, now)?,
     };
     Some(Problem {
@@ -213,12 +210,17 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         let copies = format_volume_names(&copies);
         return vec![kept_for(format!("copy of {copies}")), remove_hint];
     }
-    let kept = slots_pinned_to_node(world, node.id());
-    if let Some((service, slot)) = kept.first() {
-        let named: Vec<String> = kept
+    let pinned = world.services().filter(|s| pins_slots_to_nodes(s));
+    let slots = pinned.flat_map(|service| {
+        let here = service.homes.iter().filter(|h| h.node_id == node.id());
+        here.map(move |home| (service.name(), home.slot))
+    });
+    let slots: Vec<(&str, u64)> = slots.collect();
+    if let Some((service, slot)) = slots.first() {
+        let named = slots
             .iter()
-            .map(|(service, slot)| format!("{service}.{slot}"))
-            .collect();
+            .map(|(service, slot)| format!("{service}.{slot}"));
+        let named: Vec<String> = named.collect();
         return vec![
             kept_for(format!("volumes of {}", join_names(&named, NAMED_MAX))),
             format!(
@@ -245,16 +247,4 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
     vec![format!(
         "the node will be removed from the swarm in {left} unless it reconnects"
     )]
-}
-
-/// Returns the slots whose volumes are on the node, each with its service's name.
-fn slots_pinned_to_node(world: &World, node_id: &str) -> Vec<(String, u64)> {
-    let services = world
-        .services()
-        .filter(|service| pins_slots_to_nodes(service));
-    let slots = services.flat_map(|service| {
-        let here = service.homes.iter().filter(|h| h.node_id == node_id);
-        here.map(|home| (service.name().to_owned(), home.slot))
-    });
-    slots.collect()
 }

@@ -100,7 +100,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
                     import takeover";
         texts.push(text.to_owned());
     }
-    texts.extend(locked_slot_notes(service, now));
+    texts.extend(held_slot_notes(service, now));
     texts.extend(image::image_auto_update_notes(service, now));
     texts.extend(autoscaling_note(service, now));
     texts.extend(volume_backups::volume_backup_notes(world, service, now));
@@ -278,7 +278,7 @@ pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String>
 }
 
 /// Explains why slots have no task.
-pub(super) fn locked_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
+pub(super) fn held_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
     let held = service.holds.iter().filter(move |h| h.until_ns > now);
     held.map(move |hold| {
         let seconds = (hold.until_ns.saturating_sub(now) / SECOND_NS).saturating_add(1);

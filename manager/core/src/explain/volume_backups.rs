@@ -49,18 +49,18 @@ pub(crate) fn backup_limit_warning(world: &World, spec: &ServiceSpec) -> Option<
     backup_limit_message(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))
 }
 
-/// Returns how many volumes of a service are not backed up because it has too many slots.
-fn skipped_volume_count(world: &World, service: &Service) -> usize {
+/// Says that volumes of a service are not backed up because it has too many slots; `None` if all are.
+fn skipped_volumes_message(world: &World, service: &Service) -> Option<String> {
     let planned: usize = service.volume_backups.iter().map(|of| of.slots.len()).sum();
     // With fewer, the others are still to be planned.
     if planned < SLOT_BACKUPS_MAX {
-        return 0;
+        return None;
     }
     let wanted = world.tasks_of_service(service.id());
     let slots = wanted.filter(|task| task.should_run());
     let slots: BTreeSet<SlotKey> = slots.map(|task| SlotKey::for_task(task)).collect();
     let asked = slots.len().saturating_mul(service.volume_backups.len());
-    asked.saturating_sub(planned)
+    backup_limit_message(service.spec.as_ref()?, asked.saturating_sub(planned))
 }
 
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
@@ -77,10 +77,6 @@ fn backup_limit_message(spec: &ServiceSpec, left_out: usize) -> Option<String> {
             spec.name
         )
     })
-}
-
-fn backup_limit_message_for_service(world: &World, service: &Service) -> Option<String> {
-    backup_limit_message(service.spec.as_ref()?, skipped_volume_count(world, service))
 }
 
 /// Returns the problems of the swarm's volume backups, one for each reason.
@@ -113,7 +109,7 @@ pub(super) fn volume_backup_problems(world: &World, now: Nanos) -> Vec<Problem> 
     let too_many = world.services().filter_map(|service| {
         Some(Problem {
             about: "backups of volumes".to_owned(),
-            what: backup_limit_message_for_service(world, service)?,
+            what: skipped_volumes_message(world, service)?,
             notes: Vec::new(),
         })
     });
@@ -130,7 +126,7 @@ pub(super) fn volume_backup_notes(
         let spec = service.spec.as_ref();
         return Vec::from_iter(spec.and_then(|spec| missing_destination_warning(world, spec)));
     }
-    let said = service_volumes(world, service, None).filter_map(|of| {
+    let notes = service_volumes(world, service, None).filter_map(|of| {
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());
         let text = match describe_failure(of.status, now) {
             Some((what, _)) => what,
@@ -141,6 +137,7 @@ pub(super) fn volume_backup_notes(
         };
         Some(format!("backups of volume {}: {text}", of.volume))
     });
-    said.chain(backup_limit_message_for_service(world, service))
+    notes
+        .chain(skipped_volumes_message(world, service))
         .collect()
 }

@@ -261,15 +261,14 @@ fn vip_networks(world: &World, service: &Service) -> BTreeSet<String> {
             on.extend(older.filter(|id| has_address_on(&service.virtual_addresses, id)));
         }
     }
-    let there = |id: &&str| world.network(id).is_some_and(|n| !n.removed);
-    on.into_iter().filter(there).map(str::to_owned).collect()
+    let exists = |id: &&str| world.network(id).is_some_and(|n| !n.removed);
+    on.into_iter().filter(exists).map(str::to_owned).collect()
 }
 
 /// Returns the ports of a service's spec with their published numbers. An automatically
 /// chosen number is kept while the port's name, protocol and target are unchanged.
 fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
-    let endpoint = service.spec.as_ref().and_then(|s| s.endpoint.as_ref());
-    let asked = endpoint.map_or(&[][..], |e| e.ports.as_slice());
+    let asked = service.spec.as_ref().map_or(&[][..], |spec| spec.ports());
     let mut ports = asked.to_vec();
     let is_open = |p: &PortConfig| p.mode() == PortMode::Ingress && p.published_port == 0;
     if !asked.iter().any(is_open) {

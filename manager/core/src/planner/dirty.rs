@@ -7,7 +7,7 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
-use super::hold::{slots_with_changed_locks, slots_with_locks};
+use super::hold::{slots_with_changed_holds, slots_with_holds};
 use super::lookup::status_applied_at;
 use super::settings::{
     configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
@@ -84,7 +84,7 @@ impl DirtySet {
             nodes: down.map(|n| n.id().into()).collect(),
             placing: world.nodes().map(|n| n.id().into()).collect(),
             changed_services: world.services().map(|s| s.id().into()).collect(),
-            slots: world.services().flat_map(|s| slots_with_locks(s)).collect(),
+            slots: world.services().flat_map(|s| slots_with_holds(s)).collect(),
             volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
             absent: true,
@@ -175,7 +175,7 @@ impl DirtySet {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(slots_with_changed_locks(before, after));
+            self.slots.extend(slots_with_changed_holds(before, after));
         }
         let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());

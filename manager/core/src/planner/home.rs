@@ -4,7 +4,7 @@
 //! level that has volumes, and for names that contain the node's. The first node on which a task of the
 //! slot starts then becomes its home.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::id::ServiceId;
@@ -79,11 +79,10 @@ impl Planner {
         }
         let mut homes: BTreeMap<u64, String> = BTreeMap::new();
         if keeps && let Some(index) = self.slot_indexes.get(&service.id().into()) {
-            let stopped = service.spec.as_ref().is_some_and(|s| s.stopped);
-            let taken: std::collections::BTreeSet<u64> = index.occupied_slot_numbers().collect();
+            let taken: BTreeSet<u64> = index.occupied_slot_numbers().collect();
             for home in &service.homes {
                 let exists = draft.world.node(&home.node_id).is_some();
-                if exists && (stopped || taken.contains(&home.slot)) {
+                if exists && (service.is_stopped() || taken.contains(&home.slot)) {
                     homes.insert(home.slot, home.node_id.clone());
                 }
             }

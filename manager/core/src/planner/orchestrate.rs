@@ -2,12 +2,11 @@
 //! of running tasks, its endpoint and backups.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::Service;
+use skep_proto::v1::{Service, Template};
 
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
-use super::reap::without_unused_templates;
 use crate::state::file::unreferenced_revisions;
 
 impl Planner {
@@ -19,7 +18,7 @@ impl Planner {
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        self.order.mark_dependents_by_id(service_id);
+        self.order.mark_dependents(service_id);
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {
@@ -60,11 +59,17 @@ impl Planner {
 
     /// Drops the templates that no task record refers to, and the files that only they used.
     fn drop_unused_templates(&mut self, draft: &mut PlanDraft, service: &Service) {
-        let index = self.slot_indexes.get(&service.id().into());
-        let Some(trimmed) = index.and_then(|i| without_unused_templates(service, &i.templates))
-        else {
+        let Some(index) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
+        let is_used = |t: &Template| {
+            t.version == service.template_version || index.templates.contains_key(&t.version)
+        };
+        if service.templates.iter().all(is_used) {
+            return;
+        }
+        let mut trimmed = service.clone();
+        trimmed.templates.retain(is_used);
         let removals = unreferenced_revisions(&draft.world, [(service, Some(&trimmed))], None);
         self.observe(&draft.put_service(trimmed));
         for removal in removals {

@@ -23,8 +23,7 @@ impl Planner {
         let slots = draft.world.slots_of_service(service_id);
         self.dirty.slots.extend(slots.cloned());
         for freed in self.affinities.sync_service(&draft.world, service_id) {
-            self.queue.retry_service(&freed);
-            self.queue.retry_pinned_tasks(&draft.world, &freed);
+            self.queue.retry_service(&draft.world, &freed);
         }
         self.usage.watch_services = !self.affinities.is_empty();
         self.queue.handle_service_change(&draft.world, service_id);

@@ -1,11 +1,10 @@
 //! Garbage collection of task records. Per slot, keeps the records in use and the
-//! newest few of the others. Templates that no record refers to are dropped with them.
+//! newest few of the others.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, Task, TaskState};
+use skep_proto::v1::{Task, TaskState};
 
 use super::draft::PlanDraft;
 use super::settings::effective_history_limit;
@@ -32,6 +31,11 @@ pub(super) fn is_task_record_obsolete(world: &World, task: &Task) -> bool {
     never_placed || removed || (task.slot == 0 && node_gone)
 }
 
+/// Whether a task record is kept only as far as the history limit allows.
+pub(super) fn is_history(task: &Task) -> bool {
+    is_finished(task) && !task.should_run()
+}
+
 impl Planner {
     /// Deletes the task records that the slot does not need.
     pub(super) fn reap_slot(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
@@ -49,21 +53,14 @@ impl Planner {
         };
         // At least one task record stays, because it marks the slot as taken.
         let service = draft.service(&key.service_id);
-        let is_held = |task: &Arc<Task>| {
-            service
-                .iter()
-                .any(|s| hold::task_predates_slot_lock(s, task))
-        };
+        let is_held = |task: &Arc<Task>| service.iter().any(|s| hold::task_predates_hold(s, task));
         // That of a held slot also says where the next task goes on, until that one has a node.
         let mut newest = kept.iter().rev().take(limit.max(1).saturating_add(1));
         let goes_on = kept.last().is_some_and(|task| !task.is_placed()) && newest.any(is_held);
         let limit = limit.max(1).saturating_add(usize::from(goes_on));
-        let mut excess = kept.len().saturating_sub(limit);
-        for task in &kept {
-            if excess > 0 && is_finished(task) && !task.should_run() {
-                self.delete_task_record(draft, task);
-                excess -= 1;
-            }
+        let excess = kept.len().saturating_sub(limit);
+        for task in kept.iter().filter(|t| is_history(t)).take(excess) {
+            self.delete_task_record(draft, task);
         }
     }
 
@@ -74,19 +71,4 @@ impl Planner {
             state: task.state(),
         });
     }
-}
-
-/// Returns the service without the task templates that neither it nor a task record refers to;
-/// `None` when all are in use. `used`: template versions of its records.
-pub(super) fn without_unused_templates(
-    service: &Service,
-    used: &BTreeMap<u64, u32>,
-) -> Option<Service> {
-    let keep = |version: u64| version == service.template_version || used.contains_key(&version);
-    if service.templates.iter().all(|t| keep(t.version)) {
-        return None;
-    }
-    let mut service = service.clone();
-    service.templates.retain(|t| keep(t.version));
-    Some(service)
 }

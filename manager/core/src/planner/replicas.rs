@@ -9,8 +9,7 @@ use skep_proto::v1::{RestartPolicy, Service, Task, TaskState};
 use super::backoff::is_recovering_from_failure;
 use super::draft::PlanDraft;
 use super::restart_policy::current_restart_policy;
-use super::task_records::{NewTask, slot_key};
-use super::template_choice::template_for_new_slot;
+use super::task_records::slot_key;
 use super::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 use crate::state::service::addresses::has_static_addrs;
@@ -36,10 +35,7 @@ impl Planner {
                     return;
                 }
                 let key = slot_key(service.id(), slot);
-                let desired = Self::initial_desired_state(draft, service, &key);
-                let template = template_for_new_slot(&draft.world, service);
-                let new = NewTask::new(template, desired, TaskActionCause::Scale);
-                self.create_task(draft, service, &key, new);
+                self.create_first_task(draft, service, &key, TaskActionCause::Scale);
             }
         } else if occupied > replicas {
             let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
@@ -74,35 +70,29 @@ fn slots_to_remove(
     keys: Vec<SlotKey>,
     keep: usize,
 ) -> Vec<SlotKey> {
-    let mut slots: Vec<(bool, SlotKey, String)> = keys
-        .into_iter()
-        .map(|key| {
-            let live = draft.live_tasks(&key);
-            let is_well = |t: &Arc<Task>| {
-                t.state() == TaskState::Running && !is_recovering_from_failure(policy, t, draft.now)
-            };
-            let is_well = live.iter().any(is_well);
-            let node = match live.as_slice() {
-                [one] => one.node_id.clone(),
-                _ => String::new(),
-            };
-            (!is_well, key, node)
-        })
-        .collect();
+    let mut slots = Vec::with_capacity(keys.len());
+    for key in keys {
+        let live = draft.live_tasks(&key);
+        let is_healthy = |t: &Arc<Task>| {
+            t.state() == TaskState::Running && !is_recovering_from_failure(policy, t, draft.now)
+        };
+        let node = match live.as_slice() {
+            [one] => one.node_id.clone(),
+            _ => String::new(),
+        };
+        slots.push((!live.iter().any(is_healthy), key, node));
+    }
     slots.sort();
     let mut on_node: BTreeMap<String, usize> = BTreeMap::new();
-    let mut ranked: Vec<(usize, usize, SlotKey)> = slots
-        .into_iter()
-        .enumerate()
-        .map(|(place, (_, key, node))| {
-            if node.is_empty() {
-                return (usize::MAX, place, key);
-            }
-            let nth = on_node.entry(node).or_default();
-            *nth += 1;
-            (*nth, place, key)
-        })
-        .collect();
+    let mut ranked = Vec::with_capacity(slots.len());
+    for (is_unhealthy, key, node) in slots {
+        let nth = if node.is_empty() {
+            usize::MAX
+        } else {
+            *on_node.entry(node).and_modify(|n| *n += 1).or_insert(1)
+        };
+        ranked.push((nth, is_unhealthy, key));
+    }
     ranked.sort();
     let surplus = ranked.into_iter().skip(keep);
     surplus.map(|(_, _, key)| key).collect()

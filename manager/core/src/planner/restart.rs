@@ -20,10 +20,10 @@ use super::fit::filter::TaskRequirements;
 use super::fit::{is_task_outdated, should_slot_have_task};
 use super::lookup::template_spec;
 use super::restart_policy::{
-    current_restart_policy, may_restart, next_restart_history, task_end_time,
+    current_restart_policy, may_restart, next_restart_history, restart_delay_start, task_end_time,
 };
 use super::task_records::{NewTask, exited_without_stop_request, occupies_slot};
-use super::template_choice::{template_for_new_slot, template_for_restart};
+use super::template_choice::template_for_restart;
 use super::{DecisionReason, Planner, TaskActionCause, backoff, update};
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
@@ -153,10 +153,7 @@ impl Planner {
         let kept = |t: &&Arc<Task>| occupies_slot(service, t);
         let Some(last) = records.iter().rfind(kept) else {
             if key.slot == 0 && service.current_template().is_some() {
-                let desired = Self::initial_desired_state(draft, service, key);
-                let template = template_for_new_slot(&draft.world, service);
-                let new = NewTask::new(template, desired, TaskActionCause::NodeJoined);
-                self.create_task(draft, service, key, new);
+                self.create_first_task(draft, service, key, TaskActionCause::NodeJoined);
             }
             return;
         };
@@ -207,7 +204,7 @@ impl Planner {
         let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
         let restarts = if same {
-            next_restart_history(&policy, last, by_itself, ran_ns, draft.now)
+            next_restart_history(&policy, last, ran_ns, draft.now)
         } else {
             RestartHistory::default()
         };
@@ -218,9 +215,7 @@ impl Planner {
         } else {
             backoff::base_delay_ns(&policy)
         };
-        let from = task_end_time(last)
-            .filter(|at| by_itself && *at <= draft.now)
-            .unwrap_or(draft.now);
+        let from = restart_delay_start(last, draft.now);
         // The restart delay is for the task template that failed, not a newer one that may fix it.
         let put_off_ns = if same { last.start_at_ns } else { 0 };
         let start_at_ns = from.saturating_add(delay).max(put_off_ns);

@@ -54,12 +54,11 @@ pub(super) fn task_end_time(task: &Task) -> Option<Nanos> {
 pub(super) fn next_restart_history(
     policy: &RestartPolicy,
     task: &Task,
-    counts: bool,
     ran_ns: Option<Nanos>,
     now: Nanos,
 ) -> RestartHistory {
     let mut history = task.restarts.clone().unwrap_or_default();
-    if !counts {
+    if !exited_without_stop_request(task) {
         return history;
     }
     if backoff::failed_before_running(task, ran_ns) {
@@ -81,21 +80,8 @@ pub(super) fn next_restart_history(
     history
 }
 
-/// Returns when the task that follows `last` starts, and its restart history.
-pub(super) fn plan_restart(
-    policy: &RestartPolicy,
-    last: &Task,
-    by_itself: bool,
-    ran_ns: Option<Nanos>,
-    now: Nanos,
-) -> (Nanos, RestartHistory) {
-    let from = task_end_time(last).filter(|at| by_itself && *at <= now);
-    let history = next_restart_history(policy, last, by_itself, ran_ns, now);
-    let delay = if by_itself {
-        backoff::next_start_delay_ns(policy, &history)
-    } else {
-        0
-    };
-    let start_at_ns = from.unwrap_or(now).saturating_add(delay);
-    (start_at_ns.max(last.start_at_ns), history)
+/// Returns the time from which the restart delay after `last` counts.
+pub(super) fn restart_delay_start(last: &Task, now: Nanos) -> Nanos {
+    let ended = task_end_time(last).filter(|_| exited_without_stop_request(last));
+    ended.map_or(now, |at| at.min(now))
 }

@@ -13,6 +13,7 @@ use super::fit::is_task_outdated;
 use super::lookup::{is_active_node, is_down_or_gone, node_down_time};
 use super::order::PENDING;
 use super::task_records::{NewTask, new_task_status, occupies_slot};
+use super::template_choice::template_for_new_slot;
 use super::{DecisionReason, Planner, TaskActionCause, hold, volumes};
 use crate::state::change::new_meta;
 use crate::state::{Nanos, SECOND_NS, SlotKey};
@@ -64,7 +65,7 @@ impl Planner {
             Some(service) if service.is_stopped() => {
                 self.shut_down_slot_tasks(draft, key, TaskActionCause::Stopped)
             }
-            Some(service) if hold::slot_lock_expiry(service, key, draft.now).is_some() => {
+            Some(service) if hold::hold_expiry(service, key, draft.now).is_some() => {
                 self.shut_down_slot_tasks(draft, key, TaskActionCause::Held);
             }
             Some(service) => self.keep_slot_running(draft, service, key),
@@ -252,19 +253,19 @@ impl Planner {
         let Some(least) = ranked.iter().map(|(rank, _)| *rank).min() else {
             return;
         };
-        let best = |of: &dyn Fn(i32) -> bool| {
-            let tasks = ranked.iter().filter(|(rank, _)| of(*rank));
-            tasks
-                .max_by_key(|(_, t)| (t.state(), t.meta().created_at_ns))
-                .map(|(_, t)| t.clone())
+        let best = |is_least: bool| {
+            let tasks = ranked
+                .iter()
+                .filter(|(rank, _)| (*rank == least) == is_least);
+            let tasks = tasks.map(|(_, task)| task);
+            tasks.max_by_key(|t| (t.state(), t.meta().created_at_ns))
         };
-        let (new, old) = (best(&|rank| rank == least), best(&|rank| rank > least));
-        let new_runs = new
-            .as_ref()
-            .is_some_and(|t| t.state() == TaskState::Running && t.desired() == TaskState::Running);
+        let new = best(true);
+        let runs =
+            |t: &Arc<Task>| t.state() == TaskState::Running && t.desired() == TaskState::Running;
+        let old = best(false).filter(|_| !new.is_some_and(runs));
         for (_, task) in &ranked {
-            let is = |best: &Option<Arc<Task>>| best.as_ref().is_some_and(|b| b.id() == task.id());
-            let stays = is(&new) || (is(&old) && !new_runs);
+            let stays = new.into_iter().chain(old).any(|t| t.id() == task.id());
             if !stays {
                 let because = eviction_reason(&draft.world, service, task);
                 let because = because.unwrap_or(TaskActionCause::Superseded);
@@ -282,18 +283,21 @@ impl Planner {
             && !is_down_or_gone(&draft.world, &task.node_id)
     }
 
-    /// Returns the desired state of the first task in a slot. It is `Ready`
-    /// while an earlier task is still stopping, so that two never run at once.
-    pub(super) fn initial_desired_state(
-        draft: &PlanDraft,
+    /// Creates the first task of a slot. It is only prepared while an
+    /// earlier task is still stopping, so that two never run at once.
+    pub(super) fn create_first_task(
+        &mut self,
+        draft: &mut PlanDraft,
         service: &Service,
         key: &SlotKey,
-    ) -> TaskState {
+        because: TaskActionCause,
+    ) {
+        let template = template_for_new_slot(&draft.world, service);
+        let mut new = NewTask::new(template, TaskState::Running, because);
         let stopping = |t: &Arc<Task>| Self::is_task_stopping(draft, t);
         if !uses_start_first(service) && draft.slot_tasks(key).iter().any(stopping) {
-            TaskState::Ready
-        } else {
-            TaskState::Running
+            new.desired = TaskState::Ready;
         }
+        self.create_task(draft, service, key, new);
     }
 }

@@ -156,8 +156,7 @@ impl Planner {
         records: &[Arc<Task>],
     ) {
         // A hold occupies its slot, so the summary is outdated when it ends.
-        let held_until =
-            service.and_then(|service| hold::slot_lock_expiry(service, key, draft.now));
+        let held_until = service.and_then(|service| hold::hold_expiry(service, key, draft.now));
         if let Some(until) = held_until {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
         }
@@ -198,7 +197,7 @@ fn build_summary(
     templates.dedup();
     SlotSummary {
         occupied: records.iter().any(|t| occupies_slot(service, t))
-            || hold::slot_lock_expiry(service, key, draft.now).is_some(),
+            || hold::hold_expiry(service, key, draft.now).is_some(),
         turn: slot_update_state(draft, service, wants, key, records),
         templates,
         leave: SlotEviction::for_slot(&draft.world, service, records),

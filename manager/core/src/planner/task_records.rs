@@ -34,7 +34,7 @@ pub(super) fn exited_without_stop_request(task: &Task) -> bool {
 /// nor does one from before its service was stopped or the slot was held, which is kept as
 /// history only.
 pub(crate) fn occupies_slot(service: &Service, task: &Task) -> bool {
-    is_in_current_epoch(service, task) && !hold::task_predates_slot_lock(service, task)
+    is_in_current_epoch(service, task) && !hold::task_predates_hold(service, task)
 }
 
 /// Whether the task belongs to its service's present life: since it was created or last started.

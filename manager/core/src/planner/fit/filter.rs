@@ -63,10 +63,10 @@ pub(crate) enum RefusalReason {
     OutOfDisk,
     Constraint(usize),
     Platform,
-    /// Missing CPU and memory, at least one of them above 0.
+    /// Missing billionths of a CPU and bytes of memory, at least one of them above 0.
     Resources {
-        nano_cpus_short: i64,
-        memory_bytes_short: i64,
+        cpus: i64,
+        memory: i64,
     },
     HostPort(HostPort),
     MaxReplicas,
@@ -82,7 +82,7 @@ pub(crate) enum RefusalReason {
     /// Permission that the node does not grant.
     Permission(&'static str),
     /// The node is reserved for a task of a higher priority.
-    Kept,
+    Reserved,
     /// The task's data is on another node.
     Volume {
         home: String,
@@ -99,7 +99,7 @@ impl RefusalReason {
             Self::Availability(_) => Filter::Availability,
             Self::Constraint(_) => Filter::Constraint,
             Self::Platform => Filter::Platform,
-            Self::Resources { .. } | Self::Kept => Filter::Resources,
+            Self::Resources { .. } | Self::Reserved => Filter::Resources,
             Self::Generic(_) => Filter::Generic,
             Self::Affinity(_) => Filter::Affinity,
             Self::Permission(_) => Filter::Permission,
@@ -201,14 +201,15 @@ impl TaskRequirements {
             0 => 0,
             _ => used.saturating_add(wanted).saturating_sub(has).max(0),
         };
-        let (cpus, memory) = (self.reserved.nano_cpus, self.reserved.memory_bytes);
-        let nano_cpus_short = short(cpus, used.nano_cpus, capacity.nano_cpus);
-        let memory_bytes_short = short(memory, used.memory_bytes, capacity.memory_bytes);
-        if nano_cpus_short > 0 || memory_bytes_short > 0 {
-            return Err(RefusalReason::Resources {
-                nano_cpus_short,
-                memory_bytes_short,
-            });
+        let wanted = &self.reserved;
+        let cpus = short(wanted.nano_cpus, used.nano_cpus, capacity.nano_cpus);
+        let memory = short(
+            wanted.memory_bytes,
+            used.memory_bytes,
+            capacity.memory_bytes,
+        );
+        if cpus > 0 || memory > 0 {
+            return Err(RefusalReason::Resources { cpus, memory });
         }
         self.allocate_generic_resources(node, used)?;
         let mut ports = self.host_ports.iter().map(host_port_key);
@@ -225,10 +226,8 @@ impl TaskRequirements {
         self.check_plugins(node)?;
         self.check_encryption(node)?;
         let required = |rule: &AffinityRule| !rule.preferred && !rule.is_met_by(node);
-        match self.rules.iter().position(required) {
-            Some(i) => Err(RefusalReason::Affinity(i)),
-            None => Ok(()),
-        }
+        let unmet = self.rules.iter().position(required);
+        unmet.map_or(Ok(()), |i| Err(RefusalReason::Affinity(i)))
     }
 
     /// Whether the operator grants the permissions that the tasks need on `node`.
@@ -299,26 +298,23 @@ impl TaskRequirements {
     fn check_plugins(&self, node: &Node) -> Result<(), RefusalReason> {
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         let plugins = engine.map(|e| e.plugins.as_slice()).unwrap_or_default();
-        let missing = |kind: &'static str, name: &str| {
-            let mut of_kind = plugins.iter().filter(|p| p.r#type == kind).peekable();
-            let lists_any = of_kind.peek().is_some();
+        let require = |plugin_type: &str, kind: &'static str, name: &str| {
+            let mut of_type = plugins
+                .iter()
+                .filter(|p| p.r#type == plugin_type)
+                .peekable();
             let with_tag = format!("{name}:latest");
-            lists_any && !of_kind.any(|p| p.name == name || p.name == with_tag)
+            if of_type.peek().is_none() || of_type.any(|p| p.name == name || p.name == with_tag) {
+                return Ok(());
+            }
+            let name = name.to_owned();
+            Err(RefusalReason::Plugin { kind, name })
         };
-        let log = self.log_driver.as_str();
-        if !log.is_empty() && log != "none" && missing("Log", log) {
-            return Err(RefusalReason::Plugin {
-                kind: "log",
-                name: log.to_owned(),
-            });
+        if !matches!(self.log_driver.as_str(), "" | "none") {
+            require("Log", "log", &self.log_driver)?;
         }
-        match self.volume_drivers.iter().find(|d| missing("Volume", d)) {
-            Some(driver) => Err(RefusalReason::Plugin {
-                kind: "volume",
-                name: driver.clone(),
-            }),
-            None => Ok(()),
-        }
+        let mut drivers = self.volume_drivers.iter();
+        drivers.try_for_each(|driver| require("Volume", "volume", driver))
     }
 
     /// Describes a refusal by one node, or by `many`, without names or amounts.
@@ -346,12 +342,9 @@ impl TaskRequirements {
                 let wanted: Vec<String> = self.platforms.iter().map(platform_name).collect();
                 format!("not {}", wanted.join(" or "))
             }
-            RefusalReason::Resources {
-                nano_cpus_short,
-                memory_bytes_short,
-            } => {
-                let memory = (*memory_bytes_short > 0).then_some(self.reserved.memory_bytes);
-                let cpus = (*nano_cpus_short > 0).then_some(self.reserved.nano_cpus);
+            RefusalReason::Resources { cpus, memory } => {
+                let memory = (*memory > 0).then_some(self.reserved.memory_bytes);
+                let cpus = (*cpus > 0).then_some(self.reserved.nano_cpus);
                 format!("short of {}", format_resources(memory, cpus))
             }
             RefusalReason::HostPort((protocol, port)) => format!(
@@ -378,7 +371,7 @@ impl TaskRequirements {
             RefusalReason::Permission(what) => {
                 format!("{does} not allow tasks with {what}")
             }
-            RefusalReason::Kept => "reserved for a higher-priority task".to_owned(),
+            RefusalReason::Reserved => "reserved for a higher-priority task".to_owned(),
             RefusalReason::Volume { home, .. } => {
                 format!("without its volume, which is on node {home}")
             }

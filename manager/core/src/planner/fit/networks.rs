@@ -54,8 +54,8 @@ pub(crate) fn exhausted_networks<'a>(
 ) -> impl Iterator<Item = &'a str> {
     dynamically_addressed_networks(world, wants).filter(|id| {
         let network = world.network(id).filter(|n| !n.removed);
-        let room = network.and_then(|n| AddressRange::for_network(n));
-        room.is_none_or(|room| world.addresses().count_free(&room, 1) == 0)
+        let range = network.and_then(|n| AddressRange::for_network(n));
+        range.is_none_or(|range| world.addresses().count_free(&range, 1) == 0)
     })
 }
 
@@ -84,8 +84,8 @@ pub(crate) fn no_address_verdict(
             format!("skep service update --network-rm {network_id} {service}"),
         ),
         Some(network) => {
-            let room = AddressRange::for_network(network);
-            let all = room.map_or(0, |room| room.len());
+            let range = AddressRange::for_network(network);
+            let all = range.map_or(0, |range| range.len());
             let name = network.name();
             let remedy = if network.is_ingress() {
                 format!(

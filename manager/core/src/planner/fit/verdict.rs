@@ -188,10 +188,7 @@ pub(crate) fn is_same_verdict(a: Option<&Verdict>, b: &Verdict) -> bool {
 /// Removes the missing amounts, so that nodes that lack the same resource count as one reason.
 fn strip_shortfall_amounts(refused: &RefusalReason) -> RefusalReason {
     match refused {
-        RefusalReason::Resources { .. } => RefusalReason::Resources {
-            nano_cpus_short: 0,
-            memory_bytes_short: 0,
-        },
+        RefusalReason::Resources { .. } => RefusalReason::Resources { cpus: 0, memory: 0 },
         RefusalReason::Generic(short) => RefusalReason::Generic(ResourceShortfall {
             missing: 0,
             ..short.clone()
@@ -204,30 +201,24 @@ fn strip_shortfall_amounts(refused: &RefusalReason) -> RefusalReason {
 fn shortfall_amount(refused: &RefusalReason) -> i128 {
     match refused {
         // One CPU counts like 4 GB of memory, an arbitrary ratio that only serves to sort.
-        RefusalReason::Resources {
-            nano_cpus_short,
-            memory_bytes_short,
-        } => i128::from(*nano_cpus_short) * 4 + i128::from(*memory_bytes_short),
+        RefusalReason::Resources { cpus, memory } => i128::from(*cpus) * 4 + i128::from(*memory),
         RefusalReason::Generic(short) => i128::from(short.missing),
         _ => 0,
     }
 }
 
 fn refusal_to_proto(wants: &TaskRequirements, count: RefusalCount) -> Refusal {
-    let name = count.name;
-    let (nearest, missing) = match &count.nearest {
-        RefusalReason::Resources {
-            nano_cpus_short,
-            memory_bytes_short,
-        } => {
+    let (refused, many) = (&count.nearest, count.nodes > 1);
+    let missing = match refused {
+        RefusalReason::Resources { cpus, memory } => {
             let missing = |amount: i64| (amount > 0).then_some(amount);
-            let short = format_resources(missing(*memory_bytes_short), missing(*nano_cpus_short));
-            (name.clone(), format!("{short} short"))
+            let short = format_resources(missing(*memory), missing(*cpus));
+            format!("{short} short")
         }
-        RefusalReason::Generic(short) => (
-            name.clone(),
-            format!("{} {} short", short.missing, short.kind),
-        ),
+        RefusalReason::Generic(short) => format!("{} {} short", short.missing, short.kind),
+        _ => String::new(),
+    };
+    let nearest = match refused {
         RefusalReason::Constraint(_)
         | RefusalReason::Platform
         | RefusalReason::Plugin { .. }
@@ -235,19 +226,19 @@ fn refusal_to_proto(wants: &TaskRequirements, count: RefusalCount) -> Refusal {
         | RefusalReason::Affinity(_)
         | RefusalReason::Permission(_)
         | RefusalReason::Volume { .. }
-            if count.nodes > 1 =>
+            if many =>
         {
-            (String::new(), String::new())
+            String::new()
         }
-        _ => (name.clone(), String::new()),
+        _ => count.name.clone(),
     };
     Refusal {
-        filter: count.nearest.to_filter_kind().into(),
+        filter: refused.to_filter_kind().into(),
         nodes: count.nodes,
-        reason: wants.describe_refusal(&count.nearest, count.nodes > 1),
+        reason: wants.describe_refusal(refused, many),
         nearest,
         missing,
-        remedy: suggest_remedy(wants, &count.nearest, &name, count.nodes > 1),
+        remedy: suggest_remedy(wants, refused, &count.name, many),
     }
 }
 
@@ -297,11 +288,8 @@ fn suggest_remedy(
         RefusalReason::Platform => {
             "add a node of that platform: skep swarm join-token worker".to_owned()
         }
-        RefusalReason::Resources {
-            nano_cpus_short,
-            memory_bytes_short,
-        } => {
-            let flag = if memory_bytes_short > nano_cpus_short || *nano_cpus_short == 0 {
+        RefusalReason::Resources { cpus, memory } => {
+            let flag = if memory > cpus || *cpus == 0 {
                 "--reserve-memory"
             } else {
                 "--reserve-cpu"
@@ -341,7 +329,7 @@ fn suggest_remedy(
             let node = if many { "NODE" } else { node };
             format!("skep node update --allow {what} {node}")
         }
-        RefusalReason::Kept => {
+        RefusalReason::Reserved => {
             "wait, or raise the service's priority: skep service update --priority".to_owned()
         }
         RefusalReason::Volume { remedy, .. } => remedy.clone(),

@@ -9,11 +9,13 @@ use skep_proto::v1::{RestartCondition, RestartPolicy, Service, Task, TaskState};
 use super::tally::SlotRunState;
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::should_slot_have_task;
-use crate::planner::reap::is_task_record_obsolete;
-use crate::planner::restart_policy::{self, may_restart, plan_restart};
+use crate::planner::reap::{is_history, is_task_record_obsolete};
+use crate::planner::restart_policy::{
+    self, may_restart, next_restart_history, restart_delay_start,
+};
 use crate::planner::settings::effective_history_limit;
 use crate::planner::task_records::{NewTask, exited_without_stop_request, is_finished};
-use crate::planner::{Planner, TaskActionCause, restart};
+use crate::planner::{Planner, TaskActionCause, backoff, restart};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
 
@@ -130,19 +132,15 @@ impl Planner {
             None => {}
             Some(last) if !may_retry(service, last, draft.now) => return,
             Some(last) => {
-                let by_itself = exited_without_stop_request(last);
-                let ran_ns = self.run_time_ns(last);
-                (new.start_at_ns, new.restarts) = plan_restart(
-                    &job_restart_policy(service),
-                    last,
-                    by_itself,
-                    ran_ns,
-                    draft.now,
-                );
+                let (policy, ran_ns) = (job_restart_policy(service), self.run_time_ns(last));
                 new.desired = TaskState::Ready;
-                if by_itself {
+                new.restarts = next_restart_history(&policy, last, ran_ns, draft.now);
+                let mut at = restart_delay_start(last, draft.now);
+                if exited_without_stop_request(last) {
                     new.because = TaskActionCause::Ended(last.state());
+                    at = at.saturating_add(backoff::next_start_delay_ns(&policy, &new.restarts));
                 }
+                new.start_at_ns = at.max(last.start_at_ns);
             }
         }
         self.create_task(draft, service, key, new);
@@ -164,14 +162,13 @@ impl Planner {
             return;
         };
         for tasks in kept.into_values() {
-            let mut excess = tasks.len().saturating_sub(limit.max(1));
-            for task in tasks {
-                // Without the record of the completed task, the slot would run again.
-                let needed = task.state() == TaskState::Complete;
-                if excess > 0 && is_finished(&task) && !task.should_run() && !needed {
-                    self.delete_task_record(draft, &task);
-                    excess -= 1;
-                }
+            let excess = tasks.len().saturating_sub(limit.max(1));
+            // Without the record of the completed task, the slot would run again.
+            let history = tasks
+                .iter()
+                .filter(|t| is_history(t) && t.state() != TaskState::Complete);
+            for task in history.take(excess) {
+                self.delete_task_record(draft, task);
             }
         }
     }

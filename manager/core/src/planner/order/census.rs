@@ -51,9 +51,11 @@ fn service_epoch(service: Option<&Arc<Service>>) -> (bool, i64) {
 /// Task counts of one service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServiceTaskCounts {
+    /// Name of the service, in lower case.
+    pub name: String,
     marks: BTreeMap<TaskId, TaskContribution>,
     /// Whether the service was stopped when it was counted, and from when its records count.
-    life: (bool, i64),
+    epoch: (bool, i64),
     pub live: usize,
     pub started: usize,
     pub running: usize,
@@ -66,32 +68,28 @@ pub(super) struct ServiceTaskCounts {
 
 impl ServiceTaskCounts {
     /// Counts all existing tasks of a service.
-    pub fn new(world: &World, service_id: &str) -> Self {
+    pub fn new(world: &World, service_id: &str, name: &str) -> Self {
         let service = world.service(service_id);
         let mut census = Self {
-            life: service_epoch(service),
+            name: name.to_owned(),
+            epoch: service_epoch(service),
             ..Self::default()
         };
         for task in world.tasks_of_service(service_id) {
-            census.sync_task(service, task.id(), Some(task));
+            census.sync_task(service.map(|s| &**s), task.id(), Some(task));
         }
         census
     }
 
     /// Whether the counts are out of date, because the service was stopped, started or put to sleep since.
     pub fn is_stale(&self, world: &World, service_id: &str) -> bool {
-        self.life != service_epoch(world.service(service_id))
+        self.epoch != service_epoch(world.service(service_id))
     }
 
     /// Updates the counts for a task; `None` when its record was deleted. Returns whether they
     /// changed.
-    pub fn sync_task(
-        &mut self,
-        service: Option<&Arc<Service>>,
-        id: &str,
-        task: Option<&Task>,
-    ) -> bool {
-        let new = task.map(|task| TaskContribution::for_task(service.map(|s| &**s), task));
+    pub fn sync_task(&mut self, service: Option<&Service>, id: &str, task: Option<&Task>) -> bool {
+        let new = task.map(|task| TaskContribution::for_task(service, task));
         self.set_waiting(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
         let old = match new {
             Some(new) => self.marks.insert(id.into(), new),

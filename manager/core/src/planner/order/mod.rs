@@ -16,6 +16,7 @@ use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
 use super::collections::remove_member;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
+use super::lookup::status_message;
 use super::task_records::new_task_status;
 use super::{DecisionReason, Planner};
 use crate::state::{Nanos, SECOND_NS, World};
@@ -29,7 +30,7 @@ const GAVE_UP: &str = "gave up waiting";
 
 /// Whether the task has failed because its dependencies were not met in time.
 pub(super) fn has_timed_out(task: &Task) -> bool {
-    task.status.as_ref().is_some_and(|s| s.message == GAVE_UP)
+    status_message(task) == GAVE_UP
 }
 
 /// Gate of a service that depends on others. While it is closed, the service's tasks get no node.
@@ -52,10 +53,8 @@ pub(super) struct DependencyTracker {
     waiters: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Task counts of services with dependencies, and of these dependencies.
     census: BTreeMap<ServiceId, ServiceTaskCounts>,
-    /// Lower-case names of the services in `census`.
-    names: BTreeMap<ServiceId, String>,
     /// Service of each task counted in `census`.
-    homes: BTreeMap<TaskId, ServiceId>,
+    service_of: BTreeMap<TaskId, ServiceId>,
     /// Services whose dependencies have to be checked again.
     dirty: BTreeSet<ServiceId>,
     /// Number of tasks that gates evaluated; tests compare it with the number of changes.
@@ -90,22 +89,20 @@ impl DependencyTracker {
             gate.on = on;
             self.dirty.insert(service_id.into());
         }
-        match name {
-            Some(name) => {
-                if self.gates.contains_key(service_id) || self.waiters.contains_key(&name) {
-                    self.ensure_task_counts(world, service_id, &name);
-                } else {
-                    self.census.remove(service_id);
-                    self.names.remove(service_id);
-                }
-                self.mark_dependents_by_name(&name);
+        let name = match name {
+            Some(name)
+                if self.gates.contains_key(service_id) || self.waiters.contains_key(&name) =>
+            {
+                self.ensure_task_counts(world, service_id, &name);
+                Some(name)
             }
-            None => {
-                self.census.remove(service_id);
-                if let Some(name) = self.names.remove(service_id) {
-                    self.mark_dependents_by_name(&name);
-                }
+            name => {
+                let counts = self.census.remove(service_id);
+                name.or(counts.map(|counts| counts.name))
             }
+        };
+        if let Some(waiters) = name.and_then(|name| self.waiters.get(&name)) {
+            self.dirty.extend(waiters.iter().cloned());
         }
         freed
     }
@@ -113,12 +110,11 @@ impl DependencyTracker {
     fn ensure_task_counts(&mut self, world: &World, service_id: &str, name: &str) {
         let known = self.census.get(service_id);
         if known.is_none_or(|census| census.is_stale(world, service_id)) {
-            let census = ServiceTaskCounts::new(world, service_id);
+            let census = ServiceTaskCounts::new(world, service_id, name);
             let ids = world.tasks_of_service(service_id).map(|t| t.id());
-            self.homes
+            self.service_of
                 .extend(ids.map(|id| (TaskId::from(id), ServiceId::from(service_id))));
             self.census.insert(service_id.into(), census);
-            self.names.insert(service_id.into(), name.to_owned());
         }
     }
 
@@ -132,29 +128,24 @@ impl DependencyTracker {
         }
     }
 
-    /// Marks the services that depend on the one with this name, to be checked again.
-    fn mark_dependents_by_name(&mut self, name: &str) {
-        if let Some(waiters) = self.waiters.get(name) {
-            self.dirty.extend(waiters.iter().cloned());
-        }
-    }
-
     /// Updates a task; `None` when its record was deleted. Returns whether it waits for
     /// dependencies.
     pub fn sync_task(&mut self, world: &World, task_id: &str, task: Option<&Task>) -> bool {
-        if self.census.is_empty() && self.homes.is_empty() {
+        if self.census.is_empty() && self.service_of.is_empty() {
             return false;
         }
-        let home = match task {
+        let counted = match task {
             Some(task) if self.census.contains_key(task.service_id.as_str()) => {
                 let service_id = ServiceId::from(&task.service_id);
-                self.homes.insert(task_id.into(), service_id.clone());
+                self.service_of.insert(task_id.into(), service_id.clone());
                 Some(service_id)
             }
             Some(_) => None,
-            None => self.homes.remove(task_id),
+            None => self.service_of.remove(task_id),
         };
-        let Some(service_id) = home else { return false };
+        let Some(service_id) = counted else {
+            return false;
+        };
         self.recount_task(world, &service_id, task_id);
         let waits = task.is_some_and(|t| t.state() < TaskState::Assigned);
         let Some(gate) = self.gates.get_mut(&service_id) else {
@@ -204,16 +195,18 @@ impl DependencyTracker {
             return;
         };
         let task = world.task(task_id).map(|t| &**t);
-        if census.sync_task(world.service(service_id), task_id, task) {
-            self.mark_dependents_by_id(service_id);
+        let service = world.service(service_id).map(|s| &**s);
+        if census.sync_task(service, task_id, task) {
+            self.mark_dependents(service_id);
             self.mark_gate_dirty(service_id);
         }
     }
 
     /// Marks the services that depend on the one with this id: on its tasks or, for a job, its runs.
-    pub fn mark_dependents_by_id(&mut self, service_id: &str) {
-        if let Some(name) = self.names.get(service_id).cloned() {
-            self.mark_dependents_by_name(&name);
+    pub fn mark_dependents(&mut self, service_id: &str) {
+        let counts = self.census.get(service_id);
+        if let Some(waiters) = counts.and_then(|counts| self.waiters.get(&counts.name)) {
+            self.dirty.extend(waiters.iter().cloned());
         }
     }
 
@@ -268,7 +261,7 @@ fn format_waiting_message(unmet: &[&Dependency]) -> String {
 /// Returns the status message of a task that waits for
 /// its service's dependencies; `None` when it does not.
 pub fn dependency_wait_message(task: &Task) -> Option<&str> {
-    let message = task.status.as_ref().map_or("", |s| s.message.as_str());
+    let message = status_message(task);
     (task.state() < TaskState::Assigned && message.starts_with(WAITING)).then_some(message)
 }
 
@@ -316,7 +309,7 @@ impl Planner {
             let Some(task) = draft.world.task(&task_id).cloned() else {
                 continue;
             };
-            let said = task.status.as_ref().map_or("", |s| s.message.as_str());
+            let said = status_message(&task);
             if said != message && (!open || said.starts_with(WAITING)) {
                 notified += 1;
                 self.set_waiting_message(draft, &task, &message);

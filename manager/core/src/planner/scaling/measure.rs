@@ -77,19 +77,12 @@ pub fn highest_proposal(
         || (rule.memory_percent > 0 && memory.is_none())
         || (rule.connections > 0 && connections.is_none())
         || (rule.prometheus.is_some() && prometheus.is_none());
-    let mut most = [cpu, memory, connections, prometheus]
-        .into_iter()
-        .flatten()
-        // On a tie the first proposal wins, so that equal measurements give the same cause.
-        .reduce(|most, next| {
-            let is_full = most.is_full || next.is_full;
-            let most = if next.replicas > most.replicas {
-                next
-            } else {
-                most
-            };
-            ReplicaProposal { is_full, ..most }
-        })?;
+    let proposals = [cpu, memory, connections, prometheus];
+    let is_full = proposals.iter().flatten().any(|p| p.is_full);
+    // On a tie the first proposal wins, so that equal measurements give the same cause.
+    let last_first = proposals.into_iter().flatten().rev();
+    let mut most = last_first.max_by_key(|p| p.replicas)?;
+    most.is_full = is_full;
     if is_missing {
         // The metric whose value is unknown may need all current replicas.
         most.replicas = most.replicas.max(current);

@@ -87,13 +87,11 @@ impl Planner {
         let mut dirty = std::mem::take(&mut self.queue.dirty_groups);
         // The task group that a node is reserved for is retried, because the resources may be free
         // by now, or taken by a task of the same priority.
-        let withdrawn = candidates.iter().filter_map(|n| self.reservations.get(n));
-        dirty.extend(
-            withdrawn.filter_map(|reservation| match &reservation.owner {
-                ReservationOwner::Group(group) => Some(group.clone()),
-                ReservationOwner::Task(_) => None,
-            }),
-        );
+        for reservation in candidates.iter().filter_map(|n| self.reservations.get(n)) {
+            if let ReservationOwner::Group(group) = &reservation.owner {
+                dirty.insert(group.clone());
+            }
+        }
         let mut fitting_nodes: BTreeMap<TaskGroup, Vec<usize>> = BTreeMap::new();
         if candidates.len() > nodes::RANKED_MAX {
             dirty.extend(self.queue.groups.keys().cloned());
@@ -149,8 +147,7 @@ impl Planner {
     fn retry_affinity_dependents(&mut self, draft: &PlanDraft) {
         for service in std::mem::take(&mut self.usage.moved) {
             for concerned in self.affinities.affected_services(&draft.world, &service) {
-                self.queue.retry_service(&concerned);
-                self.queue.retry_pinned_tasks(&draft.world, &concerned);
+                self.queue.retry_service(&draft.world, &concerned);
             }
         }
     }
@@ -169,8 +166,9 @@ impl Planner {
             return Vec::new();
         };
         let wants = self.current_requirements(draft, &service, group.1);
-        let recorded = self.queue.kept.get(group);
-        let was_kept = |number: &usize| recorded.is_some_and(|kept| kept.contains(number));
+        let recorded = self.queue.reserved.get(group);
+        let was_reserved =
+            |number: &usize| recorded.is_some_and(|reserved| reserved.contains(number));
         let mut nodes = Vec::new();
         let (mut has_new_reason, mut can_preempt) = (false, false);
         for number in candidates {
@@ -179,7 +177,7 @@ impl Planner {
                 continue;
             };
             has_new_reason = has_new_reason
-                || was_kept(number) != (refused == RefusalReason::Kept)
+                || was_reserved(number) != (refused == RefusalReason::Reserved)
                 || was.get(number).is_some_and(|was| {
                     self.has_rejection_reason_changed(&wants, was.as_deref(), *number)
                 });
@@ -271,7 +269,7 @@ impl Planner {
 
     /// Records why the tasks of a group were not placed.
     fn record_group_scheduling_failure(&mut self, draft: &mut PlanDraft, group: &TaskGroup) {
-        self.queue.kept.remove(group);
+        self.queue.reserved.remove(group);
         let Some(service) = draft.service(&group.0) else {
             return;
         };
@@ -287,11 +285,17 @@ impl Planner {
         if tasks.is_empty() {
             return;
         }
-        let is_kept = |number: &usize| self.check_fit(&wants, *number) == Err(RefusalReason::Kept);
-        let kept: BTreeSet<usize> = self.reservations.keys().copied().filter(is_kept).collect();
+        let is_reserved =
+            |number: &usize| self.check_fit(&wants, *number) == Err(RefusalReason::Reserved);
+        let reserved: BTreeSet<usize> = self
+            .reservations
+            .keys()
+            .copied()
+            .filter(is_reserved)
+            .collect();
         let verdict = self.build_unschedulable_verdict(&wants, draft.now);
-        if !kept.is_empty() {
-            self.queue.kept.insert(group.clone(), kept);
+        if !reserved.is_empty() {
+            self.queue.reserved.insert(group.clone(), reserved);
         }
         self.record_scheduling_failure(draft, &tasks, &verdict);
     }
@@ -386,11 +390,10 @@ impl Planner {
     ) {
         let mut changed = 0;
         for task in tasks {
-            if is_same_verdict(task.verdict.as_ref(), verdict) {
-                continue;
+            if !is_same_verdict(task.verdict.as_ref(), verdict) {
+                changed += 1;
+                self.patch_task(draft, task.id(), |p| p.verdict = Some(verdict.clone()));
             }
-            changed += 1;
-            self.patch_task(draft, task.id(), |p| p.verdict = Some(verdict.clone()));
         }
         if let Some(task) = tasks.first().filter(|_| changed > 0) {
             draft.reasons.push(DecisionReason::Unplaced {

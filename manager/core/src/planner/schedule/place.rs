@@ -298,25 +298,23 @@ impl Planner {
         wants: &TaskRequirements,
         number: usize,
     ) -> Result<(), RefusalReason> {
-        let Some(node) = self.nodes.get(number) else {
-            return Err(RefusalReason::State(NodeState::Unknown));
-        };
+        let node = self.nodes.get(number);
+        let node = node.ok_or(RefusalReason::State(NodeState::Unknown))?;
         wants.check_fit(node, self.usage.for_node_index(number))?;
         self.may_reserve_node(number, wants)
             .then_some(())
-            .ok_or(RefusalReason::Kept)
+            .ok_or(RefusalReason::Reserved)
     }
 
     /// Whether a node that meets the constraints has room for one more task.
     fn check_capacity(&self, wants: &TaskRequirements, number: usize) -> Result<(), RefusalReason> {
-        let Some(node) = self.nodes.get(number) else {
-            return Err(RefusalReason::State(NodeState::Unknown));
-        };
+        let node = self.nodes.get(number);
+        let node = node.ok_or(RefusalReason::State(NodeState::Unknown))?;
         wants.check_schedulable(node)?;
         wants.check_capacity(node, self.usage.for_node_index(number))?;
         self.may_reserve_node(number, wants)
             .then_some(())
-            .ok_or(RefusalReason::Kept)
+            .ok_or(RefusalReason::Reserved)
     }
 
     fn score_node(

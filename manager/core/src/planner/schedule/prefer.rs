@@ -30,7 +30,7 @@ impl Planner {
         copies: &mut UntriedNodesByVolume,
     ) -> Option<Arc<Node>> {
         let world = &draft.world;
-        if let Some(node) = hold::locked_slot_node(world, service, task) {
+        if let Some(node) = hold::held_slot_node(world, service, task) {
             // The record that said so may go now.
             self.dirty.slots.insert(SlotKey::for_task(task));
             let number = self.usage.lookup_node_index(node.id());

@@ -45,8 +45,8 @@ pub(in crate::planner) struct PendingQueue {
     /// Task groups that fit nowhere, and may get room where tasks of a lower priority stop: those of the
     /// highest priority first. Each is tried once after a change that may help it.
     pub(super) preempting: BTreeSet<(Reverse<i32>, TaskGroup)>,
-    /// Nodes that the verdict of each group counts as kept for tasks of a higher priority.
-    pub(super) kept: BTreeMap<TaskGroup, BTreeSet<usize>>,
+    /// Nodes that the verdict of each group counts as reserved for tasks of a higher priority.
+    pub(super) reserved: BTreeMap<TaskGroup, BTreeSet<usize>>,
     /// Priorities of services, except those with the default of 0.
     prioritised: BTreeMap<ServiceId, i32>,
     /// Index of `prioritised` by priority.
@@ -67,7 +67,7 @@ impl PendingQueue {
                 if !self.groups.contains_key(&group) {
                     self.dirty_groups.remove(&group);
                     self.unplaced.remove(&group);
-                    self.kept.remove(&group);
+                    self.reserved.remove(&group);
                 }
             }
             Some(QueuePosition::Node(node)) => {
@@ -103,13 +103,6 @@ impl PendingQueue {
     pub(in crate::planner) fn retry_task(&mut self, id: &str) {
         if matches!(self.places.get(&id.into()), Some(QueuePosition::Node(_))) {
             self.dirty_pinned.insert(id.into());
-        }
-    }
-
-    /// Marks the pinned tasks of a service for another placement attempt.
-    pub(in crate::planner) fn retry_pinned_tasks(&mut self, world: &World, service_id: &str) {
-        for task in world.tasks_of_service(service_id) {
-            self.retry_task(task.id());
         }
     }
 
@@ -186,18 +179,20 @@ impl PendingQueue {
             self.dirty_pinned
                 .extend(self.pinned.values().flatten().cloned());
         }
-        self.retry_service(service_id);
-        if !self.pinned.is_empty() {
-            self.retry_pinned_tasks(world, service_id);
-        }
+        self.retry_service(world, service_id);
     }
 
-    /// Marks the task groups of a service for another attempt, after its placement changed.
-    pub(in crate::planner) fn retry_service(&mut self, service_id: &str) {
+    /// Marks the waiting tasks of a service for another attempt, after its placement changed.
+    pub(in crate::planner) fn retry_service(&mut self, world: &World, service_id: &str) {
         let from = (Id::from(service_id), 0);
         let groups = self.groups.range(from..).map(|(group, _)| group);
         let of_service = groups.take_while(|(service, _)| **service == *service_id);
         self.dirty_groups.extend(of_service.cloned());
+        if self.has_pinned_tasks() {
+            for task in world.tasks_of_service(service_id) {
+                self.retry_task(task.id());
+            }
+        }
     }
 }
 

@@ -127,7 +127,7 @@ impl Planner {
         let is_wanted = key.slot != 0
             && !service.is_job()
             && occupies_slot(service, &task)
-            && hold::slot_lock_expiry(service, key, draft.now).is_none();
+            && hold::hold_expiry(service, key, draft.now).is_none();
         if is_wanted && !draft.slot_tasks(key).iter().any(|task| task.is_live()) {
             let template = template_for_restart(&draft.world, service, &task);
             let mut new = NewTask::new(template, TaskState::Ready, because);
