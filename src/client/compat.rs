@@ -1,26 +1,27 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 pub mod root {
-    use std::future::Future;
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
     use skep_proto::Result;
-    use skep_proto::transport::{Credentials, DelegatedCaller};
+    use skep_proto::transport::{Credentials, DelegatedCaller, Peer};
     use skep_proto::v1::control_client::ControlClient;
     use skep_proto::v1::images_client::ImagesClient;
     use skep_proto::v1::local_client::LocalClient;
+    use skep_proto::v1::reach::What;
     use skep_proto::v1::write_request::Verb;
     use skep_proto::v1::{
-        AuditRequest, AuditResponse, Event, FilterTerm, LoadRequest, LoadResponse, PlanResponse,
-        Service, StateMark, Task, WatchRequest, WriteResponse,
+        AuditRequest, AuditResponse, Error, Event, FilterTerm, LoadRequest, LoadResponse,
+        PlanResponse, Service, StateMark, Task, TerminalSize, VolumeUse, WatchRequest,
+        WriteResponse,
     };
     use tonic::service::Routes;
     use tonic::{Response, Status, Streaming};
 
     use crate::{
-        Bundle, ChangedObjects, Client, ContainerReceiver, ContainerSender, Contexts, CurrentTask,
-        Transport,
+        Bundle, ChangeWatcher, ChangedObjects, Client, ContainerReceiver, ContainerSender,
+        ContainerStream, Contexts, CurrentTask, SlotHolds, Transport, VolumeCopyGuard, Volumes,
     };
 
     skep_proto::renamed! {
@@ -66,6 +67,21 @@ pub mod root {
             async fn load(&self, load: LoadRequest) -> Result<LoadResponse> = resource_usage;
             async fn service_at(&self, reference: &str, version: u64) -> Result<Service>
                 = service_for_update;
+            async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>>
+                = validate_writes;
+            async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>>
+                = service_summaries;
+            async fn tasks_to_count(&self) -> Result<Vec<Task>> = tasks_with_orphans_marked;
+            async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream>
+                = open_container_stream;
+            async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream>
+                = open_node_stream;
+            async fn refused_write(&self, verb: Verb) -> Result<Option<Error>>
+                = write_permission_error;
+            async fn refused_reach(&self, what: What) -> Result<Option<Error>>
+                = container_access_error;
+            async fn check_reach(&self, reference: &str, what: What) -> Result<()>
+                = check_container_access;
         }
 
         #[deprecated = "use `call_with_timeout`"]
@@ -89,6 +105,8 @@ pub mod root {
         skep_proto::renamed! {
             fn of_user() -> Result<Self> = Self::for_user;
             fn at(dir: impl Into<PathBuf>) -> Self = Self::in_dir;
+            fn choose(&self, name: &str) -> Result<()> = set_current;
+            fn check_free(&self, name: &str) -> Result<()> = check_name_available;
         }
     }
 
@@ -102,52 +120,14 @@ pub mod root {
     impl ContainerSender {
         skep_proto::renamed! {
             async fn data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> = send_data;
+            async fn end(&self) -> Result<()> = close_input;
+            async fn size(&self, size: TerminalSize) -> Result<()> = resize_terminal;
         }
     }
-
-    #[deprecated = "use `fetch_managers`"]
-    pub async fn managers(client: &Client) -> Result<ChangedObjects> {
-        crate::fetch_managers(client).await
-    }
-}
-
-mod check {
-    use skep_proto::Result;
-    use skep_proto::v1::Error;
-    use skep_proto::v1::write_request::Verb;
-
-    use crate::Client;
-
-    impl Client {
-        skep_proto::renamed! {
-            async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>>
-                = validate_writes;
-        }
-    }
-}
-
-mod config {
-    use skep_proto::Result;
-    use skep_proto::transport::Peer;
-
-    use crate::{Bundle, Contexts};
 
     impl Bundle {
         skep_proto::renamed! { fn peer(&self) -> Option<Peer> = certificate_identity; }
     }
-
-    impl Contexts {
-        skep_proto::renamed! {
-            fn choose(&self, name: &str) -> Result<()> = set_current;
-            fn check_free(&self, name: &str) -> Result<()> = check_name_available;
-        }
-    }
-}
-
-mod follow {
-    use skep_proto::Result;
-
-    use crate::{ChangeWatcher, ChangedObjects, Client};
 
     impl<'a> ChangeWatcher<'a> {
         #[deprecated = "use `wait_for_changes`"]
@@ -160,13 +140,6 @@ mod follow {
             Self::fetch_changes(self, client).await
         }
     }
-}
-
-mod hold {
-    use skep_proto::Result;
-    use skep_proto::v1::{Error, VolumeUse};
-
-    use crate::{SlotHolds, VolumeCopyGuard};
 
     impl<'a> SlotHolds<'a> {
         skep_proto::renamed! {
@@ -195,71 +168,13 @@ mod hold {
             Self::after_copy(self, said).await
         }
     }
-}
-
-mod lists {
-    use skep_proto::Result;
-    use skep_proto::v1::{FilterTerm, Service, Task};
-
-    use crate::Client;
-
-    impl Client {
-        skep_proto::renamed! {
-            async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>>
-                = service_summaries;
-            async fn tasks_to_count(&self) -> Result<Vec<Task>> = tasks_with_orphans_marked;
-        }
-    }
-}
-
-mod reach {
-    use skep_proto::Result;
-    use skep_proto::v1::TerminalSize;
-    use skep_proto::v1::reach::What;
-
-    use crate::{Client, ContainerSender, ContainerStream};
-
-    impl Client {
-        skep_proto::renamed! {
-            async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream>
-                = open_container_stream;
-            async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream>
-                = open_node_stream;
-        }
-    }
-
-    impl ContainerSender {
-        skep_proto::renamed! {
-            async fn end(&self) -> Result<()> = close_input;
-            async fn size(&self, size: TerminalSize) -> Result<()> = resize_terminal;
-        }
-    }
-}
-
-mod rights {
-    use skep_proto::Result;
-    use skep_proto::v1::Error;
-    use skep_proto::v1::reach::What;
-    use skep_proto::v1::write_request::Verb;
-
-    use crate::Client;
-
-    impl Client {
-        skep_proto::renamed! {
-            async fn refused_write(&self, verb: Verb) -> Result<Option<Error>>
-                = write_permission_error;
-            async fn refused_reach(&self, what: What) -> Result<Option<Error>>
-                = container_access_error;
-            async fn check_reach(&self, reference: &str, what: What) -> Result<()>
-                = check_container_access;
-        }
-    }
-}
-
-mod volumes {
-    use crate::Volumes;
 
     impl Volumes {
         skep_proto::renamed! { fn references(&self) -> Vec<String> = unambiguous_names; }
+    }
+
+    #[deprecated = "use `fetch_managers`"]
+    pub async fn managers(client: &Client) -> Result<ChangedObjects> {
+        crate::fetch_managers(client).await
     }
 }

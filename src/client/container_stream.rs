@@ -56,12 +56,7 @@ impl Client {
         reference: &str,
         what: What,
     ) -> Result<ContainerStream> {
-        self.open_stream(Reach {
-            reference: reference.to_owned(),
-            what: Some(what),
-            ..Reach::default()
-        })
-        .await
+        self.open_stream("", reference, what).await
     }
 
     /// Opens a stream into a standalone container of a node, for network checks.
@@ -71,25 +66,25 @@ impl Client {
         container: &str,
         what: What,
     ) -> Result<ContainerStream> {
-        self.open_stream(Reach {
-            node: node.to_owned(),
-            reference: container.to_owned(),
-            what: Some(what),
-        })
-        .await
+        self.open_stream(node, container, what).await
     }
 
     /// Opens a stream to the volumes or the engine of a node.
     pub async fn open_node_stream(&self, node: &str, what: What) -> Result<ContainerStream> {
-        self.open_stream(Reach {
-            node: node.to_owned(),
-            what: Some(what),
-            ..Reach::default()
-        })
-        .await
+        self.open_stream(node, "", what).await
     }
 
-    async fn open_stream(&self, open: Reach) -> Result<ContainerStream> {
+    async fn open_stream(
+        &self,
+        node: &str,
+        reference: &str,
+        what: What,
+    ) -> Result<ContainerStream> {
+        let open = Reach {
+            node: node.to_owned(),
+            reference: reference.to_owned(),
+            what: Some(what),
+        };
         let (to, requests) = mpsc::channel(WAITING_MAX);
         let sender = ContainerSender(to);
         sender.send_item(reach_request::Item::Open(open)).await?;
@@ -167,18 +162,12 @@ impl ContainerReceiver {
     /// Reads the stream to its end and returns all data; for short responses.
     pub async fn read_to_end(mut self) -> Result<Vec<u8>> {
         let mut all = Vec::new();
-        loop {
-            match self.next().await? {
-                ContainerMessage::End(_) => return Ok(all),
-                ContainerMessage::Data(data)
-                    if all.len() + data.data.len() <= RESPONSE_BYTES_MAX =>
-                {
-                    all.extend_from_slice(&data.data);
-                }
-                ContainerMessage::Data(_) => {
-                    return Err(Error::internal("the node's response is too large"));
-                }
+        while let ContainerMessage::Data(data) = self.next().await? {
+            if all.len() + data.data.len() > RESPONSE_BYTES_MAX {
+                return Err(Error::internal("the node's response is too large"));
             }
+            all.extend_from_slice(&data.data);
         }
+        Ok(all)
     }
 }

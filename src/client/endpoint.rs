@@ -35,36 +35,25 @@ pub enum ConnectTarget {
 }
 
 impl ConnectTarget {
-    /// Returns the operator's credentials; `None` for a local socket, which needs none.
-    pub(super) fn credentials(&self) -> Result<Option<Credentials>> {
-        let Self::Managers { bundle, .. } = self else {
-            return Ok(None);
+    /// Creates an endpoint for each address, without connecting yet. Returns them with the
+    /// operator's credentials, which a local socket does not need.
+    pub(super) fn endpoints(&self) -> Result<(Vec<Endpoint>, Option<Credentials>)> {
+        let (addrs, bundle) = match self {
+            Self::Socket(path) => return Ok((vec![Endpoint::local(path)], None)),
+            Self::Managers { addrs, bundle } => (addrs, bundle),
         };
-        Credentials::from_pem(
+        let credentials = Credentials::from_pem(
             bundle.cert_pem.as_bytes(),
             bundle.key_pem.as_bytes(),
             bundle.root_pem.as_bytes(),
         )
-        .map(Some)
         .map_err(|e| {
             Error::invalid("context", format!("{}: {e}", bundle.name))
                 .hint("create a new one on a manager: skep context create NAME")
-        })
-    }
-
-    /// Creates an endpoint for each address, without connecting yet.
-    pub(super) fn endpoints(&self, credentials: Option<&Credentials>) -> Vec<Endpoint> {
-        match (self, credentials) {
-            (Self::Socket(path), _) => vec![Endpoint::local(path)],
-            (Self::Managers { addrs, .. }, Some(credentials)) => {
-                let trust = ClientTlsMode::Credentials(credentials.clone());
-                addrs
-                    .iter()
-                    .map(|addr| Endpoint::remote(&with_default_port(addr), &trust))
-                    .collect()
-            }
-            (Self::Managers { .. }, None) => Vec::new(),
-        }
+        })?;
+        let trust = ClientTlsMode::Credentials(credentials.clone());
+        let remote = |addr: &String| Endpoint::remote(&with_default_port(addr), &trust);
+        Ok((addrs.iter().map(remote).collect(), Some(credentials)))
     }
 }
 
@@ -166,19 +155,19 @@ fn with_untrusted_root_hint(error: Error) -> Error {
 }
 
 fn connect_error(path: &Path, error: &std::io::Error) -> Error {
-    let said = Error::unavailable(format!(
+    let failed = Error::unavailable(format!(
         "cannot connect to the daemon at {}: {error}",
         path.display()
     ));
     match error.kind() {
-        _ if cfg!(not(target_os = "linux")) => said.hint(
+        _ if cfg!(not(target_os = "linux")) => failed.hint(
             "daemons run on Linux only; to connect to a swarm, add a context with skep context \
              import and select it with skep context use",
         ),
         std::io::ErrorKind::PermissionDenied => {
-            said.hint("run as root, or join the socket's group (skep daemon --group)")
+            failed.hint("run as root, or join the socket's group (skep daemon --group)")
         }
-        _ => said.hint(
+        _ => failed.hint(
             "is the daemon running? start it with systemctl start skep, or run skep daemon; to \
              connect elsewhere, use --socket, --host or --context",
         ),

@@ -5,8 +5,15 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-/// Calls a method of the control service with retries, and tells the manager the deadline.
+/// Calls a method of the control service with retries, and tells the manager the deadline, unless the
+/// response is a `stream` without an end.
 macro_rules! call {
+    ($client:ident, stream $method:ident, $message:expr) => {
+        $client.call_with_retry(|mut control, _| {
+            let message = $message;
+            async move { control.$method(message).await }
+        })
+    };
     ($client:ident, $method:ident, $message:expr) => {
         $client.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new($message);
@@ -48,7 +55,6 @@ pub mod terms;
 mod transport;
 mod volumes;
 
-use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -82,8 +88,7 @@ pub use follow::{
 };
 pub use hold::{CopyHooks, SlotHolds, VolumeCopyGuard};
 pub use transport::Transport;
-pub use volumes::VolumeInventory;
-pub use volumes::{NodeVolume, Volumes, split as split_volume};
+pub use volumes::{NodeVolume, VolumeInventory, Volumes, split as split_volume};
 
 /// Initial retry delay; doubles with each attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
@@ -109,8 +114,7 @@ pub struct Client {
 impl Client {
     /// Connects to the first server that answers. `timeout` is the deadline of each call.
     pub async fn connect(target: &ConnectTarget, timeout: Duration) -> Result<Self> {
-        let credentials = target.credentials()?;
-        let endpoints = target.endpoints(credentials.as_ref());
+        let (endpoints, credentials) = target.endpoints()?;
         let started = Instant::now();
         let mut reason = Error::unavailable("no manager to connect to")
             .hint("a context needs at least one manager address");
@@ -323,29 +327,17 @@ impl Client {
 
     /// Streams events from now on, until the connection ends.
     pub async fn watch_events(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
-        self.call_with_retry(|mut control, _| {
-            let watch = watch.clone();
-            async move { control.watch(watch).await }
-        })
-        .await
+        call!(self, stream watch, watch.clone()).await
     }
 
     /// Streams the logs of a service's or a task's containers.
     pub async fn logs(&self, logs: LogsRequest) -> Result<Streaming<LogsResponse>> {
-        self.call_with_retry(|mut control, _| {
-            let logs = logs.clone();
-            async move { control.logs(logs).await }
-        })
-        .await
+        call!(self, stream logs, logs.clone()).await
     }
 
     /// Streams the audit records of all managers.
     pub async fn stream_audit_log(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
-        self.call_with_retry(|mut control, _| {
-            let audit = audit.clone();
-            async move { control.audit(audit).await }
-        })
-        .await
+        call!(self, stream audit, audit.clone()).await
     }
 
     /// Returns the resource use of the selected services, nodes and tasks, or of the whole swarm.

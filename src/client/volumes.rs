@@ -66,16 +66,12 @@ impl Volumes {
         let silent: Vec<String> = self.silent.iter().map(|(node, _)| node.clone()).collect();
         if self.held.len() > 1 {
             let nodes: Vec<String> = self.unambiguous_names();
-            return Err(Error::new(
-                Code::Ambiguous,
-                format!("{} nodes have a volume named {name}", nodes.len()),
-            )
-            .on(format!("volume {name}"))
-            .hint(format!("specify one of: {}", nodes.join(", "))));
+            let message = format!("{} nodes have a volume named {name}", nodes.len());
+            let hint = format!("specify one of: {}", nodes.join(", "));
+            return Err(volume_error(Code::Ambiguous, name, message).hint(hint));
         }
         self.held.pop().ok_or_else(|| {
-            let error = Error::new(Code::NotFound, format!("no such volume: {name}"))
-                .on(format!("volume {name}"));
+            let error = volume_error(Code::NotFound, name, format!("no such volume: {name}"));
             match silent.as_slice() {
                 [] => error.hint("list volumes with skep volume ls"),
                 some => error.hint(format!("these nodes did not respond: {}", some.join(", "))),
@@ -115,14 +111,16 @@ impl VolumeInventory {
     }
 }
 
+fn volume_error(code: Code, name: &str, message: String) -> Error {
+    Error::new(code, message).on(format!("volume {name}"))
+}
+
 fn missing_copy_error(name: &str, node: &str) -> Error {
     let message = format!("the current copy of volume {name} is missing on {node}");
-    Error::new(Code::NotFound, message)
-        .on(format!("volume {name}"))
-        .hint(format!(
-            "restore a backup with skep volume recover {name}, or select another copy with \
-             NODE/{name}"
-        ))
+    volume_error(Code::NotFound, name, message).hint(format!(
+        "restore a backup with skep volume recover {name}, or select another copy with \
+         NODE/{name}"
+    ))
 }
 
 /// Splits `NODE/NAME`, or `NAME` alone. Neither can contain a slash.
@@ -188,17 +186,12 @@ impl Client {
             chosen => chosen?,
         };
         let (name, node) = (&held.volume.name, &held.node);
-        match copies.unreachable_reason(&held) {
-            None => Ok(held),
-            Some(why) => Err(Error::new(
-                Code::NotFound,
-                format!("volume {name} on {node} cannot be reached: {why}"),
-            )
-            .on(format!("volume {name}"))
-            .hint(format!(
-                "list its copies with skep volume ls --filter name={name}"
-            ))),
+        if let Some(why) = copies.unreachable_reason(&held) {
+            let message = format!("volume {name} on {node} cannot be reached: {why}");
+            let hint = format!("list its copies with skep volume ls --filter name={name}");
+            return Err(volume_error(Code::NotFound, name, message).hint(hint));
         }
+        Ok(held)
     }
 
     /// Lists all copies that `NAME` or `NODE/NAME` may refer to.
@@ -280,9 +273,9 @@ impl Client {
             force: false,
         };
         let what = What::RemoveVolume(remove);
-        let mut line = self.open_node_stream(&held.node_id, what).await?;
+        let mut stream = self.open_node_stream(&held.node_id, what).await?;
         let removed = async {
-            while let ContainerMessage::Data(_) = line.from.next().await? {}
+            while let ContainerMessage::Data(_) = stream.from.next().await? {}
             Ok(())
         };
         let late = |_| Error::timeout("timed out waiting for the node to remove the volume");
