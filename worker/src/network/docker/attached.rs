@@ -20,7 +20,6 @@ use crate::engine::event_stream_options;
 use crate::network::Networks;
 use crate::network::docker::members::RunningContainer;
 use crate::network::docker::{BridgeNetworks, LABEL_CLUSTER, TIMEOUT};
-use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
 use crate::network::requirements::rootless_engine_error;
 use crate::network::tables::Tables;
@@ -227,8 +226,8 @@ impl BridgeNetworks {
         let named = |id: &str| seen.swarm_network_id(id).filter(has_names);
         if let Some(mut member) = container.to_network_member(std::iter::empty(), named) {
             member.has_other_networks = false;
-            let task = RelayCandidate::Task(container.process, member);
-            self.networks.containers.add_candidate(task);
+            let relays = &self.networks.containers;
+            relays.add_candidate(container.process, Some(member));
         }
         if tables.revision > 0 {
             seen.tasks.insert(id);

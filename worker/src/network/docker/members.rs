@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::engine::all_containers_options;
 use crate::network::docker::attached::RETRY_INTERVAL;
 use crate::network::docker::{BridgeNetworks, LABEL_CLUSTER, TIMEOUT};
-use crate::network::names::relay::{NetworkMember, RelayCandidate, RelayRegistry};
+use crate::network::names::relay::{NetworkMember, RelayRegistry};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
 
@@ -183,12 +183,10 @@ async fn register_container_once_started(container: String, containers: Arc<Rela
     };
     let poll = async {
         loop {
-            match BUNDLES.iter().find_map(find) {
-                Some(process) => {
-                    return containers.add_candidate(RelayCandidate::Starting(process));
-                }
-                None => tokio::time::sleep(START_POLL).await,
+            if let Some(process) = BUNDLES.iter().find_map(find) {
+                return containers.add_candidate(process, None);
             }
+            tokio::time::sleep(START_POLL).await;
         }
     };
     let _ = tokio::time::timeout(START_WITHIN, poll).await;

@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::{build_message, find_attribute, split_netlink_message};
+use crate::network::kernel::conntrack::{build_message, find_attribute, parse_messages};
 use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_and_drop_statement};
 
 /// Size of the buffer for one read from the netlink socket; larger than any message.
@@ -151,22 +151,17 @@ fn build_config_request(attributes: &[u8]) -> Vec<u8> {
     build_message(CONFIGURE, REQUEST, 0, LOG_GROUP, attributes)
 }
 
-fn parse_logged_packets(mut messages: &[u8]) -> Vec<LoggedPacket> {
-    let mut all = Vec::new();
-    while let Some((kind, body, rest)) = split_netlink_message(messages) {
-        let content = |kind| Some(find_attribute(body, kind)?.1);
-        if kind == PACKET
-            && let (Some(prefix), Some(packet)) = (content(PREFIX), content(PAYLOAD))
-        {
-            let prefix = prefix.strip_suffix(&[0]).unwrap_or(prefix);
-            all.push(LoggedPacket {
-                prefix: String::from_utf8_lossy(prefix).into_owned(),
-                packet: packet.to_vec(),
-            });
-        }
-        messages = rest;
-    }
-    all
+fn parse_logged_packets(messages: &[u8]) -> Vec<LoggedPacket> {
+    let logged = parse_messages(messages).filter(|message| message.kind == PACKET);
+    let packets = logged.filter_map(|message| {
+        let (_, prefix) = find_attribute(message.attributes, PREFIX)?;
+        let prefix = prefix.strip_suffix(&[0]).unwrap_or(prefix);
+        Some(LoggedPacket {
+            prefix: String::from_utf8_lossy(prefix).into_owned(),
+            packet: find_attribute(message.attributes, PAYLOAD)?.1.to_vec(),
+        })
+    });
+    packets.collect()
 }
 
 #[cfg(test)]

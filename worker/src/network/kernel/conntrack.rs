@@ -163,14 +163,12 @@ pub(crate) fn netlink_dump(
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let length = recv(fd, &mut buffer, MsgFlags::empty())?;
-        let mut rest = buffer.get(..length).unwrap_or_default();
-        while let Some((kind, body, next)) = split_netlink_message(rest) {
-            match kind {
+        for message in parse_messages(buffer.get(..length).unwrap_or_default()) {
+            match message.kind {
                 DONE => return Ok(netlink),
                 ERROR => return Err(io::Error::other("cannot list conntrack entries")),
-                _ => look(body),
+                _ => look(message.attributes),
             }
-            rest = next;
         }
         if length == 0 {
             return Ok(netlink);
@@ -178,13 +176,35 @@ pub(crate) fn netlink_dump(
     }
 }
 
-/// Splits off the first netlink message: its type, its attributes, and the remaining bytes.
-pub fn split_netlink_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
-    let length = usize::try_from(u32::from_ne_bytes(*messages.first_chunk()?)).ok()?;
-    let kind = u16::from_ne_bytes(*messages.get(4..)?.first_chunk()?);
-    let body = messages.get(HEADERS.min(length)..length)?;
-    let next = messages.get(length.next_multiple_of(4)..);
-    (length >= 16).then_some((kind, body, next.unwrap_or_default()))
+/// A netlink message.
+pub struct Message<'a> {
+    pub kind: u16,
+    /// Id of the process whose request caused it; 0: the kernel itself.
+    pub process: u32,
+    /// Bytes after the netlink header.
+    pub body: &'a [u8],
+    /// Bytes after netfilter's header, which follows that.
+    pub attributes: &'a [u8],
+}
+
+/// Returns the netlink messages in a buffer, up to the first incomplete one.
+pub fn parse_messages(mut rest: &[u8]) -> impl Iterator<Item = Message<'_>> {
+    std::iter::from_fn(move || {
+        let length = usize::try_from(read_u32(rest, 0)?).ok()?;
+        let message = Message {
+            kind: u16::from_ne_bytes(*rest.get(4..)?.first_chunk()?),
+            process: read_u32(rest, 12)?,
+            body: rest.get(16..length)?,
+            attributes: rest.get(HEADERS..length).unwrap_or_default(),
+        };
+        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some(message)
+    })
+}
+
+/// Reads a number in this host's byte order.
+pub fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
 /// Builds a netfilter request about an address family and a resource, such as a log group.
@@ -285,10 +305,13 @@ mod tests {
         .concat();
         assert_eq!(request(&connection, &gone(service)), None);
         let asked = request(&connection, &gone(task)).unwrap();
-        let (kind, body, rest) = split_netlink_message(&asked).unwrap();
-        assert_eq!((kind, rest), (DELETE, &[][..]));
+        let message = parse_messages(&asked).next().unwrap();
+        assert_eq!(
+            (message.kind, 16 + message.body.len()),
+            (DELETE, asked.len())
+        );
         let wanted = [tuple(ORIGINAL, client, service), nest(ID, &[1, 2, 3, 4])].concat();
-        assert_eq!(body, wanted);
+        assert_eq!(message.attributes, wanted);
         assert_eq!(asked[16], INET);
         // Connections to IPv6 addresses are deleted as well.
         let task = [0xfd; 16];
@@ -339,10 +362,7 @@ mod tests {
         let gone = gone([10, 0, 1, 7]);
         for length in 0..whole.len() {
             assert_eq!(request(&whole[..length], &gone), None, "{length}");
-            assert!(
-                split_netlink_message(&whole[..length])
-                    .is_none_or(|(_, body, _)| body.len() < length)
-            );
+            assert!(parse_messages(&whole[..length]).all(|message| message.body.len() < length));
         }
     }
 }

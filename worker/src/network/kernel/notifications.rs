@@ -19,7 +19,7 @@ use nix::sys::socket::{
 use parking_lot::Mutex;
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::find_attribute;
+use crate::network::kernel::conntrack::{find_attribute, parse_messages, read_u32};
 use crate::network::plan::routes::{GUARDED, OTHERS, PROTOCOL, SEALED, TUNNEL};
 
 /// Pause between two reads, to batch notifications, because on a busy host most are not about us.
@@ -51,11 +51,11 @@ static OWN_PIDS: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Records a process that we started, and that is about to change the kernel.
 pub fn register_child_process(process: u32) {
-    let mut causes = OWN_PIDS.lock();
-    if causes.len() >= OWN_PIDS_MAX {
-        causes.pop_front();
+    let mut pids = OWN_PIDS.lock();
+    if pids.len() >= OWN_PIDS_MAX {
+        pids.pop_front();
     }
-    causes.push_back(process);
+    pids.push_back(process);
 }
 
 /// Subscription to kernel notifications. The netlink sockets are held as `UnixDatagram`, because
@@ -87,14 +87,14 @@ impl ChangeMonitor {
     /// notification is lost when the future is dropped.
     pub async fn wait_for_external_change(&self) -> io::Result<()> {
         loop {
-            let heard = tokio::select! {
+            let summary = tokio::select! {
                 ready = self.routes.readable() => ready.and_then(|()| drain_notifications(&self.routes, is_routing_change)),
                 ready = self.rules.readable() => ready.and_then(|()| drain_notifications(&self.rules, is_ruleset_change)),
             }?;
-            if heard.is_foreign {
+            if summary.is_foreign {
                 return Ok(());
             }
-            if heard.count < FEW {
+            if summary.count < FEW {
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -114,50 +114,24 @@ fn drain_notifications(
     is_ours: fn(u16, &[u8]) -> bool,
 ) -> io::Result<NotificationSummary> {
     let mut buffer = vec![0; BUFFER_BYTES];
-    let mut heard = NotificationSummary::default();
+    let mut summary = NotificationSummary::default();
     loop {
         let length = match netlink.try_recv(&mut buffer) {
             Ok(length) => length,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(heard),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(summary),
             // The buffer overflowed, and notifications were lost.
             Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
-                heard.is_foreign = true;
+                summary.is_foreign = true;
                 continue;
             }
             Err(error) => return Err(error),
         };
-        let mut rest = buffer.get(..length).unwrap_or_default();
-        while let Some((notice, next)) = split_message(rest) {
-            heard.count += 1;
-            heard.is_foreign |=
+        for notice in parse_messages(buffer.get(..length).unwrap_or_default()) {
+            summary.count += 1;
+            summary.is_foreign |=
                 is_ours(notice.kind, notice.body) && !OWN_PIDS.lock().contains(&notice.process);
-            rest = next;
         }
     }
-}
-
-struct Notification<'a> {
-    kind: u16,
-    /// Id of the process whose request caused the change; 0: the kernel itself.
-    process: u32,
-    body: &'a [u8],
-}
-
-/// Splits the first netlink message off a buffer, and returns it with the rest.
-fn split_message(messages: &[u8]) -> Option<(Notification<'_>, &[u8])> {
-    const HEADER: usize = 16;
-    let length = usize::try_from(read_u32(messages, 0)?).ok()?;
-    let notice = Notification {
-        kind: u16::from_ne_bytes(*messages.get(4..)?.first_chunk()?),
-        process: read_u32(messages, 12)?,
-        body: messages.get(HEADER..length)?,
-    };
-    let next = messages.get(length.next_multiple_of(4)..);
-    Some((notice, next.unwrap_or_default()))
-}
-
-fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
 /// Whether an rtnetlink notification reports a change to our devices, routes, rules or settings.
@@ -286,7 +260,7 @@ mod tests {
             for length in 0..24 {
                 assert!(!is_routing_change(kind, &vec![0; length]));
                 assert!(!is_ruleset_change(kind, &vec![0; length]));
-                assert!(split_message(&vec![0; length]).is_none_or(|(n, _)| n.body.is_empty()));
+                assert!(parse_messages(&vec![0; length]).all(|n| n.body.is_empty()));
             }
         }
     }

@@ -51,15 +51,10 @@ pub struct NetworkMember {
     pub has_other_networks: bool,
 }
 
-/// A container that may need a relay.
-#[derive(Debug)]
-pub enum RelayCandidate {
-    /// A standalone container whose command is about to run.
-    Starting(Process),
-    /// A running task. It needs a relay only if the engine has an `ndots` option for it: the engine's
-    /// own default, or that of a container from an older version.
-    Task(Process, NetworkMember),
-}
+/// A container that may need a relay: a standalone one whose command is about to run, or a running task
+/// with its place on the networks. A task needs one only if the engine has an `ndots` option for it: the
+/// engine's own default, or that of a container from an older version.
+type RelayCandidate = (Process, Option<NetworkMember>);
 
 /// This host's containers, as the engine reports them.
 #[derive(Debug)]
@@ -86,8 +81,8 @@ impl Default for RelayRegistry {
 
 impl RelayRegistry {
     /// Reports a container that may need a relay.
-    pub fn add_candidate(&self, arrival: RelayCandidate) {
-        if let Err(error) = self.arrive.try_send(arrival) {
+    pub fn add_candidate(&self, process: Process, task: Option<NetworkMember>) {
+        if let Err(error) = self.arrive.try_send((process, task)) {
             tracing::warn!(%error, "cannot check whether a container needs a DNS relay");
         }
     }
@@ -108,11 +103,8 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, containers: Arc<RelayRegi
     standalone.mark_changed();
     let mut running: BTreeMap<Process, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
-        let found: Vec<(Process, Option<NetworkMember>)> = tokio::select! {
-            Some(arrival) = arrivals.recv() => match arrival {
-                RelayCandidate::Starting(process) => vec![(process, None)],
-                RelayCandidate::Task(process, member) => vec![(process, Some(member))],
-            },
+        let found: Vec<RelayCandidate> = tokio::select! {
+            Some(arrival) = arrivals.recv() => vec![arrival],
             Ok(()) = standalone.changed() => {
                 let members = standalone.borrow_and_update();
                 members.keys().map(|process| (process.clone(), None)).collect()

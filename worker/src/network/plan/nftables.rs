@@ -32,58 +32,48 @@ impl Table {
 
     /// Returns the table's sets and maps with their definitions.
     fn set_definitions(self) -> impl Iterator<Item = (&'static str, String)> {
-        let like = match self {
-            Self::Ip6 => Self::Ip,
-            other => other,
+        let sets = match self {
+            Self::Bridge => BRIDGE_SETS,
+            Self::Ip | Self::Ip6 => IP_SETS,
         };
-        let sets = SETS.iter().filter(move |(table, ..)| *table == like);
-        sets.map(move |(_, name, definition)| match self {
+        sets.iter().map(move |(name, definition)| match self {
             Self::Ip6 => (*name, definition.replace("ipv4_addr", "ipv6_addr")),
             _ => (*name, (*definition).to_owned()),
         })
     }
 }
 
-/// Sets and maps; the type of a map includes its values. [`Table::Ip6`] has those of
-/// [`Table::Ip`]. A change here needs another [`LAYOUT`], so that tables of the old form are
-/// recreated.
-const SETS: &[(Table, &str, &str)] = &[
-    (Table::Bridge, "subnets", "type ipv4_addr; flags interval;"),
-    (Table::Bridge, "subnets6", "type ipv6_addr; flags interval;"),
-    (Table::Ip, "subnets", "type ipv4_addr; flags interval;"),
-    (Table::Ip, "ingress", "type ipv4_addr; flags interval;"),
-    (Table::Ip, "askers", "type ipv4_addr; flags interval;"),
-    (Table::Ip, "hosts", "type ipv4_addr;"),
-    (Table::Ip, "internal", "type ifname;"),
-    (Table::Ip, "virtual", "type ipv4_addr;"),
-    (Table::Ip, "returning", "type ipv4_addr . ipv4_addr;"),
+/// Sets and maps; the type of a map includes its values. A change here needs another [`LAYOUT`], so
+/// that tables of the old form are recreated.
+const IP_SETS: &[(&str, &str)] = &[
+    ("subnets", "type ipv4_addr; flags interval;"),
+    ("ingress", "type ipv4_addr; flags interval;"),
+    ("askers", "type ipv4_addr; flags interval;"),
+    ("hosts", "type ipv4_addr;"),
+    ("internal", "type ifname;"),
+    ("virtual", "type ipv4_addr;"),
+    ("returning", "type ipv4_addr . ipv4_addr;"),
+    ("targets", "type ipv4_addr . inet_proto . inet_service;"),
+    ("peers", "type ether_addr : mark;"),
+    ("services", "type ipv4_addr : verdict;"),
+    ("published", "type inet_proto . inet_service : verdict;"),
     (
-        Table::Ip,
-        "targets",
-        "type ipv4_addr . inet_proto . inet_service;",
-    ),
-    (Table::Ip, "peers", "type ether_addr : mark;"),
-    (Table::Ip, "services", "type ipv4_addr : verdict;"),
-    (
-        Table::Ip,
-        "published",
-        "type inet_proto . inet_service : verdict;",
-    ),
-    (
-        Table::Ip,
         "bound",
         "type ipv4_addr . inet_proto . inet_service : verdict; flags interval;",
     ),
     (
-        Table::Ip,
         "arrived",
         "type ifname . inet_proto . inet_service : verdict;",
     ),
-    (Table::Ip, "leaving", "type ifname : verdict;"),
-    (Table::Ip, "entering", "type ifname : verdict;"),
+    ("leaving", "type ifname : verdict;"),
+    ("entering", "type ifname : verdict;"),
+];
+const BRIDGE_SETS: &[(&str, &str)] = &[
+    ("subnets", "type ipv4_addr; flags interval;"),
+    ("subnets6", "type ipv6_addr; flags interval;"),
 ];
 
-/// Name of an empty chain that records with which [`SETS`] a table was created.
+/// Name of an empty chain that records with which sets a table was created.
 const LAYOUT: &str = "layout-3";
 
 /// An nftables chain with its rules.
