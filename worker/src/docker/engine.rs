@@ -34,8 +34,6 @@ pub fn supports_cdi(api: (usize, usize), spec_dirs: Option<&[String]>) -> bool {
 /// Engine that a container is created for.
 #[derive(Debug, Clone, Copy)]
 pub struct TargetEngine<'a> {
-    /// Architecture of the host, as the kernel names it.
-    pub architecture: &'a str,
     /// Version of the engine's API.
     pub api: (usize, usize),
     /// Name of the engine's host.

@@ -79,7 +79,6 @@ const STOPS_MAX: usize = 1024;
 pub struct DockerRuntime {
     pub(crate) client: Arc<Client>,
     owner: ContainerOwner,
-    architecture: String,
     /// Swarm networks on this host; `None`: containers join the engine's own networks.
     pub(crate) bridges: Option<Arc<BridgeNetworks>>,
     pub(crate) pulls: ActivePulls,
@@ -87,8 +86,8 @@ pub struct DockerRuntime {
     pub(crate) images: Option<Arc<ImageDistributor>>,
     /// Other nodes, to which volumes move.
     pub(crate) peers: Option<Arc<VolumeTransfers>>,
-    /// Limits concurrent creates, starts and removes of containers.
-    acts: Semaphore,
+    /// Limit concurrent creates, starts and removes, and stops. Never closed, so acquiring cannot fail.
+    operations: Semaphore,
     stops: Semaphore,
     /// Health checks that are made from outside the containers.
     probes: HealthProbes,
@@ -108,12 +107,11 @@ impl DockerRuntime {
         Self {
             client: Arc::new(Client::new(socket)),
             owner,
-            architecture: crate::platform::architecture(),
             bridges: None,
             pulls: ActivePulls::default(),
             images: None,
             peers: None,
-            acts: Semaphore::new(operations_max.max(1)),
+            operations: Semaphore::new(operations_max.max(1)),
             stops: Semaphore::new(STOPS_MAX),
             probes: HealthProbes::default(),
             board: None,
@@ -173,12 +171,6 @@ impl DockerRuntime {
             self.owner.hostname()
         ))
     }
-}
-
-/// Waits until the limit on concurrent engine operations allows another one.
-async fn acquire_permit(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>> {
-    let stopping = |_| RuntimeError::Unavailable("the worker is stopping".into());
-    semaphore.acquire().await.map_err(stopping)
 }
 
 impl Runtime for DockerRuntime {
@@ -309,7 +301,6 @@ impl Runtime for DockerRuntime {
         files: &[FileMount],
     ) -> Result<CreatedContainer> {
         let engine = TargetEngine {
-            architecture: &self.architecture,
             api: self.client.api_version().await?,
             hostname: &self.owner.hostname(),
         };
@@ -335,7 +326,7 @@ impl Runtime for DockerRuntime {
             .name(&container_name(assignment))
             .build();
         let accesses = access::requested_permissions(&body);
-        let turn = acquire_permit(&self.acts).await?;
+        let permit = self.operations.acquire().await;
         let _placeholders =
             subpath::prepare_subpath_mounts(&self.client, engine, assignment, &mut body).await?;
         let create = |docker: bollard::Docker| async move {
@@ -343,7 +334,7 @@ impl Runtime for DockerRuntime {
         };
         let created = self.client.call_with_timeout(ACT_TIMEOUT, create).await;
         let created = created.map_err(|error| self.explain_missing_bind_source(error))?;
-        drop(turn);
+        drop(permit);
         self.verify_volumes(&created.id, assignment, expected)
             .await?;
         notes.extend(created.warnings);
@@ -366,7 +357,7 @@ impl Runtime for DockerRuntime {
         self.bind_mount_subpaths(id, assignment).await?;
         let give_up_at = Instant::now() + ADDR_RELEASE_TIMEOUT;
         loop {
-            let _turn = acquire_permit(&self.acts).await?;
+            let _permit = self.operations.acquire().await;
             let start =
                 |docker: bollard::Docker| async move { docker.start_container(id, None).await };
             match self.client.call_with_timeout(ACT_TIMEOUT, start).await {
@@ -375,7 +366,7 @@ impl Runtime for DockerRuntime {
                     if why.contains(IN_USE) && Instant::now() < give_up_at => {}
                 started => break started?,
             }
-            drop(_turn);
+            drop(_permit);
             tokio::time::sleep(ADDR_RELEASE_POLL).await;
         }
         match bridges {
@@ -403,7 +394,7 @@ impl Runtime for DockerRuntime {
             .t(i32::try_from(grace_s).unwrap_or(i32::MAX))
             .build();
         let deadline = Duration::from_secs(grace_s.unsigned_abs()) + STOP_TIMEOUT_EXTRA;
-        let _turn = acquire_permit(&self.stops).await?;
+        let _permit = self.stops.acquire().await;
         let stop =
             |docker: bollard::Docker| async move { docker.stop_container(id, Some(options)).await };
         self.client.call_with_timeout(deadline, stop).await
@@ -414,7 +405,7 @@ impl Runtime for DockerRuntime {
             .force(true)
             .v(true)
             .build();
-        let _turn = acquire_permit(&self.acts).await?;
+        let _permit = self.operations.acquire().await;
         let remove = |docker: bollard::Docker| async move {
             docker.remove_container(id, Some(options)).await
         };

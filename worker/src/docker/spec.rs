@@ -45,11 +45,7 @@ pub fn build_create_request(
     let container = spec.and_then(|s| s.container.as_ref()).ok_or_else(|| {
         RuntimeError::Refused("the task has no container: task.container is empty".into())
     })?;
-    let context = Context {
-        assignment,
-        owner,
-        architecture: engine.architecture,
-    };
+    let context = Context { assignment, owner };
     let limits = spec.and_then(|s| s.resources.as_ref()?.limits.as_ref());
     let log = spec.and_then(|s| s.log_driver.as_ref());
     let (exposed, bindings) = convert_ports(assignment.endpoint.as_ref());

@@ -189,7 +189,6 @@ impl DockerRuntime {
         let context = Context {
             assignment,
             owner: &self.owner,
-            architecture: &self.architecture,
         };
         for (name, path, target) in mounts::subpath_mounts(context, spec)? {
             let is_it = |mount: &Mount| mount.target.as_ref() == Some(&target);

@@ -11,7 +11,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
 use crate::engine::{LABEL_COMPANION, LABEL_TASK};
-use crate::runtime::{ContainerDetails, ContainerPhase, Health, ListedContainer};
+use crate::runtime::{ContainerDetails, ContainerPhase, Health, ListedContainer, truncate_text};
 
 /// Maximum bytes of a health check's output in a status.
 const HEALTH_OUTPUT_BYTES_MAX: usize = 512;
@@ -86,10 +86,7 @@ fn convert_health(state: &ContainerState) -> (Health, String) {
     let last_failed = health.log.iter().flatten().rfind(failed);
     let output = last_failed.and_then(|probe| probe.output.as_deref());
     let mut output = output.unwrap_or_default().trim().to_owned();
-    if output.len() > HEALTH_OUTPUT_BYTES_MAX {
-        output.truncate(output.floor_char_boundary(HEALTH_OUTPUT_BYTES_MAX));
-        output.push('…');
-    }
+    truncate_text(&mut output, HEALTH_OUTPUT_BYTES_MAX);
     (known, output)
 }
 

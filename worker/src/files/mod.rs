@@ -23,7 +23,6 @@ use crate::runtime::{
 #[derive(Debug)]
 pub struct SecretsAndConfigs {
     owner: ContainerOwner,
-    architecture: String,
     memory: TmpfsDir,
     inner: Mutex<SecretsAndConfigsState>,
 }
@@ -47,7 +46,6 @@ impl SecretsAndConfigs {
         let placed = memory.remove_unknown_tasks(known);
         Self {
             owner,
-            architecture: crate::platform::architecture(),
             memory,
             inner: Mutex::new(SecretsAndConfigsState {
                 placed,
@@ -97,7 +95,6 @@ impl SecretsAndConfigs {
         let context = Context {
             assignment,
             owner: &self.owner,
-            architecture: &self.architecture,
         };
         let ready = contents::expand_templates(context, &wanted, contents)?;
         let mut mounts = Vec::new();

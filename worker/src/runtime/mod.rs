@@ -346,6 +346,14 @@ pub trait Runtime: Send + Sync + 'static {
     fn name(&self) -> String;
 }
 
+/// Cuts a text for a status after `bytes_max` bytes, and marks the cut with an ellipsis.
+pub(crate) fn truncate_text(text: &mut String, bytes_max: usize) {
+    if text.len() > bytes_max {
+        text.truncate(text.floor_char_boundary(bytes_max));
+        text.push('…');
+    }
+}
+
 /// Returns the spec of an assignment's container.
 pub(crate) fn container_spec(assignment: &Assignment) -> Option<&ContainerSpec> {
     assignment.spec.as_ref()?.container.as_ref()

@@ -73,16 +73,12 @@ struct EngineState {
 }
 
 impl EngineState {
-    /// Returns the name and the state of the container with this name or id.
-    fn find_container(&mut self, reference: &str) -> Option<(String, &mut ContainerDetails)> {
-        let name = if self.containers.contains_key(reference) {
-            reference.to_owned()
-        } else {
-            let mut all = self.containers.iter();
-            all.find(|(_, view)| view.id == reference)?.0.clone()
-        };
-        let view = self.containers.get_mut(&name)?;
-        Some((name, view))
+    /// Returns the container with this name or id.
+    fn find_container(&mut self, reference: &str) -> Option<&mut ContainerDetails> {
+        if self.containers.contains_key(reference) {
+            return self.containers.get_mut(reference);
+        }
+        self.containers.values_mut().find(|v| v.id == reference)
     }
 }
 
@@ -181,7 +177,7 @@ impl SimulatedRuntime {
     ) -> Result<T> {
         let mut engine = self.lock_if_available()?;
         let missing = || RuntimeError::NotFound(format!("no such container: {reference}"));
-        let (_, view) = engine.find_container(reference).ok_or_else(missing)?;
+        let view = engine.find_container(reference).ok_or_else(missing)?;
         Ok(change(view))
     }
 }
@@ -227,8 +223,7 @@ impl Runtime for SimulatedRuntime {
 
     async fn inspect(&self, container: &str) -> Result<Option<ContainerDetails>> {
         let mut engine = self.lock_if_available()?;
-        let found = engine.find_container(container);
-        Ok(found.map(|(_, view)| view.clone()))
+        Ok(engine.find_container(container).cloned())
     }
 
     async fn pull(&self, assignment: &Assignment, progress: PullProgressCallback) -> Result<()> {
@@ -297,9 +292,7 @@ impl Runtime for SimulatedRuntime {
 
     async fn remove(&self, id: &str) -> Result<()> {
         let mut engine = self.lock_if_available()?;
-        if let Some((name, _)) = engine.find_container(id) {
-            engine.containers.remove(&name);
-        }
+        engine.containers.retain(|name, v| name != id && v.id != id);
         Ok(())
     }
 

@@ -14,8 +14,6 @@ pub struct Context<'a> {
     pub assignment: &'a Assignment,
     /// Identity of the node, and of its cluster.
     pub owner: &'a ContainerOwner,
-    /// Architecture of the node, as the kernel names it.
-    pub architecture: &'a str,
 }
 
 impl Context<'_> {
@@ -28,7 +26,7 @@ impl Context<'_> {
             service_labels: task.service_labels.clone(),
             node_id: self.owner.node_id.clone(),
             hostname: self.owner.hostname(),
-            architecture: self.architecture.to_owned(),
+            architecture: crate::platform::architecture(),
             os: std::env::consts::OS.to_owned(),
             task_id: companions::split_reference(&task.task_id).0.to_owned(),
             task_name: task_name(task),
@@ -96,20 +94,20 @@ mod tests {
         let context = Context {
             assignment: &assignment,
             owner: &owner,
-            architecture: "x86_64",
         };
         expand(context, "hostname", text).map_err(|e| e.to_string())
     }
 
     #[test]
     fn placeholders_expand_to_this_task_and_node() {
+        let architecture = crate::platform::architecture();
         for (text, filled) in [
             ("plain", "plain"),
             ("{{.Node.Hostname}}-{{.Node.ID}}", "host-a-n1"),
             ("{{ .Service.Name }}-{{.Task.Slot}}", "web-3"),
             ("{{.Task.Name}}", "web.3.t1"),
             (r#"{{index .Service.Labels "zone"}}"#, "eu"),
-            ("{{.Node.Platform.Architecture}}", "x86_64"),
+            ("{{.Node.Platform.Architecture}}", architecture.as_str()),
         ] {
             assert_eq!(check(3, text).as_deref(), Ok(filled), "{text}");
         }
@@ -128,7 +126,6 @@ mod tests {
         let context = Context {
             assignment: &assignment,
             owner: &owner,
-            architecture: "x86_64",
         };
         let mut notes = Vec::new();
         let short = expand_hostname(context, "{{.Service.Name}}-{{.Task.Slot}}", &mut notes);

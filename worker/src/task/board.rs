@@ -10,6 +10,8 @@ use skep_proto::id::TaskId;
 use skep_proto::v1::{TaskReport, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
+use crate::runtime::truncate_text;
+
 /// Maximum task reports per batch.
 const BATCH_MAX: usize = 1024;
 /// Maximum batches of task reports sent but not acknowledged.
@@ -188,25 +190,17 @@ impl TaskStatusTracker {
 
 fn to_report(task_id: &str, entry: &StatusEntry) -> TaskReport {
     let mut status = entry.status.clone();
-    status.message = truncate_text(&status.message);
-    status.error = truncate_text(&status.error);
+    truncate_text(&mut status.message, TEXT_BYTES_MAX);
+    truncate_text(&mut status.error, TEXT_BYTES_MAX);
     for companion in &mut status.companions {
-        companion.message = truncate_text(&companion.message);
-        companion.error = truncate_text(&companion.error);
+        truncate_text(&mut companion.message, TEXT_BYTES_MAX);
+        truncate_text(&mut companion.error, TEXT_BYTES_MAX);
     }
     TaskReport {
         task_id: task_id.to_owned(),
         status: Some(status),
         place: None,
     }
-}
-
-fn truncate_text(text: &str) -> String {
-    if text.len() <= TEXT_BYTES_MAX {
-        return text.to_owned();
-    }
-    let end = text.floor_char_boundary(TEXT_BYTES_MAX);
-    format!("{}…", text.get(..end).unwrap_or_default())
 }
 
 #[cfg(test)]

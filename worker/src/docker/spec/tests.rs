@@ -28,7 +28,6 @@ fn request(assignment: &Assignment, api: (usize, usize)) -> Result<CreateContain
         hostname: "host-a".into(),
     };
     let engine = TargetEngine {
-        architecture: "x86_64",
         api,
         hostname: "host-a",
     };
