@@ -46,14 +46,12 @@ pub struct Worker {
     folder: PathBuf,
     /// Networks in the Docker Engine; `None` with a simulated runtime.
     bridges: Option<Arc<BridgeNetworks>>,
-    managers: watch::Receiver<Vec<ManagerPeer>>,
-    removed: watch::Receiver<Vec<String>>,
-    session: watch::Receiver<SessionState>,
+    cluster: ClusterView,
     engine_error: watch::Receiver<String>,
     description: watch::Receiver<NodeDescription>,
     notices: Mutex<Option<mpsc::Receiver<Notice>>>,
     leaving: CancellationToken,
-    conversation: JoinSet<()>,
+    session_task: JoinSet<()>,
     others: JoinSet<()>,
 }
 
@@ -114,11 +112,7 @@ impl Worker {
         worker.others.spawn(volumes);
         worker.bridges = Some(bridges);
         if let Some((images, listener)) = images {
-            images.set_cluster_view(ClusterView {
-                session: worker.session.clone(),
-                managers: worker.managers.clone(),
-                removed: worker.removed.clone(),
-            });
+            images.set_cluster_view(worker.cluster.clone());
             worker.others.spawn(images.run(listener, peers));
         }
         Ok(worker)
@@ -159,7 +153,7 @@ impl Worker {
         let opened = host::spawn_blocking(open).await.map_err(|error| {
             Error::internal(format!("failed to load the worker's state: {error}"))
         })?;
-        let ((store, restored, known), (journal, said), lease) = opened.map_err(|error| {
+        let ((store, restored, known), (journal, changes), lease) = opened.map_err(|error| {
             let folder = config.data_dir.display();
             Error::precondition(format!(
                 "cannot use the worker's data directory {folder}: {error}"
@@ -168,7 +162,7 @@ impl Worker {
         })?;
         let store = Arc::new(store);
         let journal = Arc::new(journal);
-        networks.restore_from_journal(journal.clone(), said);
+        networks.restore_from_journal(journal.clone(), changes);
         let lease = Arc::new(lease);
         let owner = config.container_owner();
         let assignments = || restored.iter().filter_map(|s| s.assignment.as_ref());
@@ -199,9 +193,7 @@ impl Worker {
             ..describe::describe_without_engine(&platform::hostname(&config.hostname), "")
         });
         let description = describe_sender.subscribe();
-        let (managers_sender, managers) = watch::channel(known.managers.clone());
-        let (removed_sender, removed) = watch::channel(known.removed.clone());
-        let (state, session) = watch::channel(SessionState {
+        let state = watch::Sender::new(SessionState {
             term: known.term,
             kept: known.kept.clone(),
             ..SessionState::default()
@@ -244,7 +236,7 @@ impl Worker {
             config.hostname.clone(),
             config.generic.clone(),
         ));
-        let talk = Session {
+        let session = Session {
             board: board.clone(),
             tasks: handle.clone(),
             lease,
@@ -253,8 +245,8 @@ impl Worker {
             loads: loads.clone(),
             store: store.clone(),
             description: description.clone(),
-            managers: managers_sender,
-            removed: removed_sender,
+            managers: watch::Sender::new(known.managers.clone()),
+            removed: watch::Sender::new(known.removed.clone()),
             state,
             notices: notices_sender,
             reached: ContainerAccess::new(
@@ -268,8 +260,13 @@ impl Worker {
             leaving: leaving.clone(),
             claim: IdentityClaim::new(),
         };
-        let mut conversation = JoinSet::new();
-        conversation.spawn(talk.run(config.heartbeats, known));
+        let cluster = ClusterView {
+            session: session.state.subscribe(),
+            managers: session.managers.subscribe(),
+            removed: session.removed.subscribe(),
+        };
+        let mut session_task = JoinSet::new();
+        session_task.spawn(session.run(config.heartbeats, known));
         Ok(Self {
             board,
             files,
@@ -278,21 +275,19 @@ impl Worker {
             tasks: handle,
             folder: config.data_dir,
             bridges: None,
-            managers,
-            removed,
-            session,
+            cluster,
             engine_error,
             description,
             notices: Mutex::new(Some(notices)),
             leaving,
-            conversation,
+            session_task,
             others,
         })
     }
 
     /// Subscribes to the managers as listed by the last leader.
     pub fn managers(&self) -> watch::Receiver<Vec<ManagerPeer>> {
-        self.managers.clone()
+        self.cluster.managers.clone()
     }
 
     /// Returns the leader's notices to this node, such as to renew its certificate or that it was
@@ -313,7 +308,7 @@ impl Worker {
 
     /// Returns the current status of the worker.
     pub fn status(&self) -> WorkerStatus {
-        let session = self.session.borrow().clone();
+        let session = self.cluster.session.borrow().clone();
         let (tasks, tasks_running) = self.board.task_counts();
         let mut engine_error = self.engine_error.borrow().clone();
         if engine_error.is_empty()
@@ -336,7 +331,7 @@ impl Worker {
     /// folder adopts them.
     pub async fn stop(mut self, deadline: Duration) -> Result<()> {
         let ended = async {
-            self.conversation.shutdown().await;
+            self.session_task.shutdown().await;
             self.others.shutdown().await;
             let store = self.store.clone();
             let _ = host::spawn_blocking(move || store.flush()).await;
@@ -357,10 +352,10 @@ impl Worker {
         let engine_error = self.engine_error.borrow().clone();
         if left == Ok(true) {
             self.leaving.cancel();
-            let farewell = self.conversation.join_next();
+            let farewell = self.session_task.join_next();
             let _ = tokio::time::timeout(FAREWELL_TIMEOUT, farewell).await;
         }
-        self.conversation.shutdown().await;
+        self.session_task.shutdown().await;
         self.others.shutdown().await;
         if left != Ok(true) {
             let mut why = format!("{tasks} containers were not removed within {deadline:?}");

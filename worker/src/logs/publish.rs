@@ -78,7 +78,7 @@ pub async fn publish_logs<R: Runtime>(
             }
             return;
         }
-        () = streamed => {}
+        _ = streamed => {}
     }
     let _ = tokio::time::timeout(SEND_TIMEOUT, call).await;
 }
@@ -95,12 +95,13 @@ pub async fn reject_subscription(mut client: Client, id: String, why: String) {
     let _ = tokio::time::timeout(SEND_TIMEOUT, call).await;
 }
 
+/// Sends the log lines in batches; `None` if the manager stops accepting them.
 async fn stream_logs<R: Runtime>(
     runtime: Arc<R>,
     board: Arc<TaskStatusTracker>,
     messages: Sender,
     subscription: LogSubscription,
-) {
+) -> Option<()> {
     let (lines, mut received) = mpsc::channel::<std::result::Result<LogLine, String>>(LINES_MAX);
     let turns = Arc::new(TimestampMerger::new(
         subscription.follow.then_some(ORDER_WAIT),
@@ -142,9 +143,7 @@ async fn stream_logs<R: Runtime>(
     let mut rate = RateLimiter::new();
     let mut bytes = 0;
     // An empty first message tells the manager that this host responds.
-    if !send_batch(&messages, &mut message, &mut bytes).await {
-        return;
-    }
+    send_batch(&messages, &mut message, &mut bytes).await?;
     let mut since = Instant::now();
     loop {
         let wait = match message.lines.as_slice() {
@@ -153,9 +152,7 @@ async fn stream_logs<R: Runtime>(
             _ => MESSAGE_WAIT,
         };
         let Ok(item) = tokio::time::timeout_at(since + wait, received.recv()).await else {
-            if !send_batch(&messages, &mut message, &mut bytes).await {
-                return;
-            }
+            send_batch(&messages, &mut message, &mut bytes).await?;
             since = Instant::now();
             continue;
         };
@@ -174,13 +171,11 @@ async fn stream_logs<R: Runtime>(
             Some(Err(why)) => message.error = why,
             None => {
                 message.end = true;
-                send_batch(&messages, &mut message, &mut bytes).await;
-                return;
+                return send_batch(&messages, &mut message, &mut bytes).await;
             }
         }
-        let full = bytes >= MESSAGE_BYTES_MAX || !message.error.is_empty();
-        if full && !send_batch(&messages, &mut message, &mut bytes).await {
-            return;
+        if bytes >= MESSAGE_BYTES_MAX || !message.error.is_empty() {
+            send_batch(&messages, &mut message, &mut bytes).await?;
         }
     }
 }
@@ -191,15 +186,15 @@ fn line_size(line: &LogLine) -> usize {
     line.data.len() + details.sum::<usize>()
 }
 
-/// Sends the collected log lines; `false` if the manager does not accept them.
-async fn send_batch(messages: &Sender, message: &mut LogsPublished, bytes: &mut usize) -> bool {
+/// Sends the collected log lines; `None` if the manager does not accept them.
+async fn send_batch(to: &Sender, message: &mut LogsPublished, bytes: &mut usize) -> Option<()> {
     *bytes = 0;
     let empty = LogsPublished {
         subscription_id: message.subscription_id.clone(),
         ..LogsPublished::default()
     };
     let full = std::mem::replace(message, empty);
-    messages.send_timeout(full, SEND_TIMEOUT).await.is_ok()
+    to.send_timeout(full, SEND_TIMEOUT).await.ok()
 }
 
 async fn read_task_logs<R: Runtime>(

@@ -90,13 +90,14 @@ impl ServiceAddresses {
 
     /// Returns the service and port for which this host has chosen the connection's task.
     fn find_service_port(&self, connection: &Connection) -> Option<(&str, Port)> {
-        if !connection.is_translated {
+        let asked = connection.original;
+        if !asked.is_translated {
             return None;
         }
-        if let Some(service_id) = self.virtual_addrs.get(&connection.to) {
+        if let Some(service_id) = self.virtual_addrs.get(&asked.server.ip()) {
             return Some((service_id.as_str(), None));
         }
-        let port = (connection.protocol, connection.port);
+        let port = (asked.protocol, asked.server.port());
         let service_id = self.published.get(&port)?;
         Some((service_id.as_str(), Some(port)))
     }
@@ -106,11 +107,8 @@ impl ServiceAddresses {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Connection {
     id: u32,
-    to: IpAddr,
-    protocol: u8,
-    port: u16,
-    is_translated: bool,
-    /// Address that answers, which differs from `to` if that was translated.
+    original: OriginalDestination,
+    /// Address that answers, which differs from the original one if that was translated.
     answering: Option<IpAddr>,
     is_open: bool,
     /// Bytes from and to the client; 0 if the kernel does not count them.
@@ -119,7 +117,7 @@ struct Connection {
 
 impl Connection {
     fn parse(attributes: &[u8]) -> Option<Self> {
-        let asked = OriginalDestination::parse(attributes)?;
+        let original = OriginalDestination::parse(attributes)?;
         let state = nested_attribute(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
         let state = state.and_then(|state| state.first());
         let bytes = |counters| {
@@ -128,10 +126,7 @@ impl Connection {
         };
         Some(Self {
             id: u32::from_be_bytes(*nested_attribute(attributes, &[ID])?.first_chunk()?),
-            to: asked.server.ip(),
-            protocol: asked.protocol,
-            port: asked.server.port(),
-            is_translated: asked.is_translated,
+            original,
             answering: reply_source(attributes),
             is_open: state.is_none_or(|state| *state < TCP_TIME_WAIT),
             bytes: (bytes(RECEIVED).unwrap_or(0), bytes(SENT).unwrap_or(0)),
@@ -346,10 +341,11 @@ mod tests {
     fn connection(id: u32, to: &str, port: u16, sent: u64) -> Connection {
         Connection {
             id,
-            to: to.parse().unwrap(),
-            protocol: 6,
-            port,
-            is_translated: true,
+            original: OriginalDestination {
+                protocol: 6,
+                server: (to.parse::<IpAddr>().unwrap(), port).into(),
+                is_translated: true,
+            },
             answering: None,
             is_open: true,
             bytes: (10, sent),
@@ -399,12 +395,12 @@ mod tests {
         let places = ServiceAddresses::from_tables(&tables());
         let mut tally = TrafficCounters::default();
         let mut is_used = |id, is_open| {
-            let direct = Connection {
-                is_translated: false,
+            let mut direct = Connection {
                 answering: "10.0.1.7".parse().ok(),
                 is_open,
                 ..connection(id, "10.0.1.7", 8080, 0)
             };
+            direct.original.is_translated = false;
             tally.count_connections(&places, [direct]);
             assert!(tally.counters.is_empty(), "another host may count it");
             tally.used.contains("web")
@@ -465,7 +461,8 @@ mod tests {
         };
         assert_eq!(open, wanted);
         assert!(!Connection::parse(&message(translated, 7)).unwrap().is_open);
-        assert!(!Connection::parse(&message(1, 3)).unwrap().is_translated);
+        let untranslated = Connection::parse(&message(1, 3)).unwrap();
+        assert!(!untranslated.original.is_translated);
         let whole = message(translated, 3);
         for length in 0..whole.len() - 8 {
             assert_eq!(Connection::parse(&whole[..length]), None, "{length}");
