@@ -233,16 +233,16 @@ async fn container_pid(client: &Client, container: &str) -> Result<i64> {
     Ok(pid.unwrap_or_default())
 }
 
-/// Returns the contact over an upgraded connection. Without `stdin` the client's input is discarded,
+/// Returns the streams of an upgraded connection. Without `stdin` the client's input is discarded,
 /// and the write half is never shut down, since the engine would take the connection for closed.
 fn wrap_upgraded_connection(line: Upgraded, tty: bool, stdin: bool) -> ContainerStreams {
     let (from, to) = split(TokioIo::new(line));
-    let mut contact = ContainerStreams::from_output(raw_api::stream_output(from, !tty));
-    contact.tty = tty;
+    let mut streams = ContainerStreams::from_output(raw_api::stream_output(from, !tty));
+    streams.tty = tty;
     if stdin {
-        contact.input = Box::new(to);
+        streams.input = Box::new(to);
     }
-    contact
+    streams
 }
 
 type ResizeFn =

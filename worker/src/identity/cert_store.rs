@@ -27,7 +27,7 @@ struct KeyWrapState {
 }
 
 impl CertificateStore {
-    /// Creates a keeper for the certificates below `data_dir`.
+    /// Creates a store for the certificates below `data_dir`.
     pub fn new(data_dir: PathBuf) -> Arc<Self> {
         Arc::new(Self {
             data_dir,
@@ -94,24 +94,24 @@ mod tests {
     #[test]
     fn private_key_is_wrapped_and_unwrapped_in_place() {
         let dir = tempfile::tempdir().unwrap();
-        let keeper = CertificateStore::new(dir.path().to_owned());
+        let store = CertificateStore::new(dir.path().to_owned());
         let (first, second) = (Key::generate().unwrap(), Key::generate().unwrap());
         // Without a private key on disk, the wrapping key is only remembered.
-        assert!(!keeper.set_wrapping_key(Some(&first)).unwrap());
-        keeper.set_wrapping_key(None).unwrap();
+        assert!(!store.set_wrapping_key(Some(&first)).unwrap());
+        store.set_wrapping_key(None).unwrap();
         let files = sample("n1");
-        keeper.save(&files).unwrap();
+        store.save(&files).unwrap();
         assert!(on_disk(&dir).contains("PRIVATE KEY"));
 
-        assert!(keeper.set_wrapping_key(Some(&first)).unwrap());
+        assert!(store.set_wrapping_key(Some(&first)).unwrap());
         let locked = on_disk(&dir);
         assert!(!locked.contains("PRIVATE KEY"), "{locked}");
         assert!(locked.contains("BEGIN CERTIFICATE"));
         // A renewed private key is wrapped as well.
         let renewed = sample("n2");
-        keeper.save(&renewed).unwrap();
+        store.save(&renewed).unwrap();
         assert!(!on_disk(&dir).contains("PRIVATE KEY"));
-        assert!(!keeper.set_wrapping_key(Some(&second)).unwrap());
+        assert!(!store.set_wrapping_key(Some(&second)).unwrap());
 
         let again = CertificateStore::new(dir.path().to_owned());
         let error = again.load(std::slice::from_ref(&first)).unwrap_err();
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn a_wrapped_key_that_was_changed_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let keeper = CertificateStore::new(dir.path().to_owned());
+        let store = CertificateStore::new(dir.path().to_owned());
         let key = Key::generate().unwrap();
-        keeper.set_wrapping_key(Some(&key)).unwrap();
-        keeper.save(&sample("n1")).unwrap();
+        store.set_wrapping_key(Some(&key)).unwrap();
+        store.save(&sample("n1")).unwrap();
         let path = certificate_dir(dir.path()).join("swarm-node.key");
         let text = on_disk(&dir);
         let at = text.find("KEY-----").unwrap() + 100;
@@ -140,6 +140,6 @@ mod tests {
         };
         let changed = format!("{}{other}{}", &text[..at], &text[at + 1..]);
         std::fs::write(path, changed).unwrap();
-        assert!(keeper.load(&[key]).is_err());
+        assert!(store.load(&[key]).is_err());
     }
 }

@@ -47,42 +47,42 @@ pub type LocalIssuer = Arc<dyn Fn(&[u8], Duration) -> Option<Result<IssueRespons
 pub struct Renewer {
     wish: watch::Sender<RenewalRequest>,
     role: watch::Receiver<Role>,
-    trouble: watch::Receiver<Option<Error>>,
+    last_error: watch::Receiver<Option<Error>>,
     task: JoinHandle<()>,
 }
 
 impl Renewer {
-    /// Starts the Tokio task, which renews `credentials` and the files of `keeper` through any of
+    /// Starts the Tokio task, which renews `credentials` and the files of `store` through any of
     /// `managers` that answers.
     pub fn start(
         credentials: Credentials,
-        keeper: Arc<CertificateStore>,
+        store: Arc<CertificateStore>,
         managers: impl Into<ManagerAddresses>,
         shutdown: CancellationToken,
     ) -> Self {
         let own: LocalIssuer = Arc::new(|_, _| None);
-        Self::start_with_local_issuer(credentials, keeper, managers, own, shutdown)
+        Self::start_with_local_issuer(credentials, store, managers, own, shutdown)
     }
 
     /// Starts like [`Self::start`]. If the certificate has expired and no manager renews it, `own`
     /// is asked.
     pub fn start_with_local_issuer(
         credentials: Credentials,
-        keeper: Arc<CertificateStore>,
+        store: Arc<CertificateStore>,
         managers: impl Into<ManagerAddresses>,
         own: LocalIssuer,
         shutdown: CancellationToken,
     ) -> Self {
         let (role_sender, role) = watch::channel(certificate_role(&credentials));
-        let (trouble_sender, trouble) = watch::channel(None);
+        let (error_sender, last_error) = watch::channel(None);
         let (wish, wishes) = watch::channel((0, None));
         let work = RenewalLoop {
             credentials,
-            keeper,
+            store,
             managers: managers.into(),
             own,
             role: role_sender,
-            trouble: trouble_sender,
+            last_error: error_sender,
             saved_trust: String::new(),
         };
         let task = tokio::spawn(async move {
@@ -94,7 +94,7 @@ impl Renewer {
         Self {
             wish,
             role,
-            trouble,
+            last_error,
             task,
         }
     }
@@ -114,7 +114,7 @@ impl Renewer {
 
     /// Returns why the last attempt failed; `None` after one that succeeded.
     pub fn watch_error(&self) -> watch::Receiver<Option<Error>> {
-        self.trouble.clone()
+        self.last_error.clone()
     }
 
     /// Waits for the Tokio task to end after its shutdown.
@@ -146,11 +146,11 @@ fn renew_at_ns(not_before_ns: i64, not_after_ns: i64, at: f64) -> i64 {
 
 struct RenewalLoop {
     credentials: Credentials,
-    keeper: Arc<CertificateStore>,
+    store: Arc<CertificateStore>,
     managers: ManagerAddresses,
     own: LocalIssuer,
     role: watch::Sender<Role>,
-    trouble: watch::Sender<Option<Error>>,
+    last_error: watch::Sender<Option<Error>>,
     /// Digest of the roots that this process last saved with a certificate. The files alone do not
     /// tell, because a crash may leave new roots beside an old certificate.
     saved_trust: String,
@@ -187,7 +187,7 @@ impl RenewalLoop {
                         true
                     }
                     Ok(RenewedCertificate { role, .. }) => {
-                        self.trouble.send_replace(None);
+                        self.last_error.send_replace(None);
                         role_tries += 1;
                         expected.is_some_and(|e| e != *role) && role_tries < ROLE_TRIES_MAX
                     }
@@ -262,7 +262,7 @@ impl RenewalLoop {
     }
 
     fn report_failure(&self, error: &Error) {
-        if !send_if_changed(&self.trouble, Some(error.clone())) {
+        if !send_if_changed(&self.last_error, Some(error.clone())) {
             tracing::debug!(%error, "cannot renew this node's certificate; will retry");
         } else if self.has_expired() {
             tracing::error!(%error, hint = error.hint,
@@ -355,7 +355,7 @@ impl RenewalLoop {
         let files = key.to_certificate_files(response)?;
         // A certificate that cannot be saved still serves this process. The one on disk is older
         // but valid, and the next renewal tries to save again.
-        let saved = self.keeper.save(&files);
+        let saved = self.store.save(&files);
         self.credentials
             .replace(&files.cert_pem, &files.key_pem, &files.root_pem)
             .map_err(|e| Error::internal(format!("cannot use the new certificate: {e}")))?;

@@ -70,20 +70,20 @@ enum LayerDigestKind {
 /// Fetches the image into the engine. A source that sent corrupt data is not asked again. `native`:
 /// refuses an image for another architecture, because a registry has the right variant.
 pub async fn fetch(
-    means: FetchContext,
+    context: FetchContext,
     id: Digest,
     native: bool,
     sources: Vec<ImageSource>,
     progress: Arc<watch::Sender<Progress>>,
 ) -> Result<()> {
-    if means.ids.local_id(&means.client, &id).await?.is_some() {
+    if context.ids.local_id(&context.client, &id).await?.is_some() {
         return Ok(());
     }
-    let mut sources = SourceNodes::new(&sources, &means.credentials);
+    let mut sources = SourceNodes::new(&sources, &context.credentials);
     let mut again = SHARED_ATTEMPTS;
     let mut form = LayerDigestKind::Stored;
     loop {
-        match try_fetch(&means, &id, (form, native), &sources, &progress).await {
+        match try_fetch(&context, &id, (form, native), &sources, &progress).await {
             Err(ImageFetchError::Corrupt(who, why)) if sources.exclude_hosts(&who) => {
                 tracing::warn!(
                     image = %id,
@@ -125,14 +125,14 @@ impl From<RuntimeError> for ImageFetchError {
 }
 
 async fn try_fetch(
-    means: &FetchContext,
+    context: &FetchContext,
     id: &Digest,
     (form, native): (LayerDigestKind, bool),
     sources: &SourceNodes,
     progress: &watch::Sender<Progress>,
 ) -> Result<(), ImageFetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
-    let mut image = fetch_manifests_and_config(means, id, sources).await?;
+    let mut image = fetch_manifests_and_config(context, id, sources).await?;
     if native && !image.supports_architecture(&architecture()) {
         let other = &image.architecture;
         let why = format!("image {id} is for another architecture: {other}");
@@ -140,7 +140,7 @@ async fn try_fetch(
     }
     let (config, layers) = (image.config.take(), std::mem::take(&mut image.layers));
     let config = config.ok_or_else(|| refused("image config is missing".to_owned()))?;
-    let shared = engine::count_shared_layers(&means.client, &layers).await?;
+    let shared = engine::count_shared_layers(&context.client, &layers).await?;
     let stored = std::mem::take(&mut image.stored);
     let sizes = std::mem::take(&mut image.sizes);
     // Image id and layer digests to request from the other nodes.
@@ -155,9 +155,9 @@ async fn try_fetch(
         if parts.contains_key(layer) {
             continue;
         }
-        let (part, claim) = means.spool.claim_blob(layer);
+        let (part, claim) = context.spool.claim_blob(layer);
         for image in [id, &config.0] {
-            means.spool.link_blob_to_image(layer, image);
+            context.spool.link_blob_to_image(layer, image);
         }
         claims.extend(claim.map(|claim| (layer.clone(), claim)));
         parts.insert(layer.clone(), part);
@@ -185,7 +185,7 @@ async fn try_fetch(
         .try_collect::<()>();
     // If either fails, the other is cancelled, because a truncated archive cannot be imported.
     let taking = async {
-        let taken = engine::load_image(&means.client, id, archive).await;
+        let taken = engine::load_image(&context.client, id, archive).await;
         taken.map_err(|error| {
             if all_ours {
                 ImageFetchError::Other(error)
@@ -214,13 +214,13 @@ async fn try_fetch(
         other => other,
     })?;
     image.config = Some(config);
-    means.ids.record_image(&image, &engine_id);
+    context.ids.record_image(&image, &engine_id);
     Ok(())
 }
 
 /// Reads the image's manifests and configuration, from other nodes if necessary.
 async fn fetch_manifests_and_config(
-    means: &FetchContext,
+    context: &FetchContext,
     id: &Digest,
     sources: &SourceNodes,
 ) -> Result<ImageDescription, ImageFetchError> {
@@ -229,11 +229,11 @@ async fn fetch_manifests_and_config(
     let mut image = ImageDescription::default();
     let mut next = Some(id.clone());
     while let Some(digest) = next {
-        let data = match means.ids.cached_manifest(&digest) {
+        let data = match context.ids.cached_manifest(&digest) {
             Some(data) => data,
             None => {
-                let (part, claim) = means.spool.claim_blob(&digest);
-                means.spool.link_blob_to_image(&digest, id);
+                let (part, claim) = context.spool.claim_blob(&digest);
+                context.spool.link_blob_to_image(&digest, id);
                 if let Some(claim) = claim {
                     let obtained = sources.download_blob(id, &digest, 0, claim, CONFIG_BYTES_MAX);
                     obtained.await?;
@@ -251,10 +251,10 @@ async fn fetch_manifests_and_config(
 
 /// Records the other ids of an image that was just exported, because other nodes may know it by one
 /// of them.
-pub async fn record_image_id_aliases(means: &FetchContext, engine_id: &Digest) {
+pub async fn record_image_id_aliases(context: &FetchContext, engine_id: &Digest) {
     let nobody = SourceNodes(Vec::new());
-    if let Ok(image) = fetch_manifests_and_config(means, engine_id, &nobody).await {
-        means.ids.record_image(&image, engine_id);
+    if let Ok(image) = fetch_manifests_and_config(context, engine_id, &nobody).await {
+        context.ids.record_image(&image, engine_id);
     }
 }
 

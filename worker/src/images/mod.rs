@@ -81,12 +81,12 @@ impl ClusterView {
 /// Transfers of images to and from this host.
 #[derive(Debug)]
 pub struct ImageDistributor {
-    means: FetchContext,
+    context: FetchContext,
     fetches: InFlightTransfers,
     exports: InFlightTransfers,
     permits: ImageReadPermissions,
     hostname: String,
-    heard: OnceLock<ClusterView>,
+    cluster: OnceLock<ClusterView>,
     /// Garbage collector of unused images, if enabled.
     collector: Option<ImageCollector>,
     /// Image ids by name, for names with a digest, because the engine cannot tag images with those.
@@ -106,7 +106,7 @@ impl ImageDistributor {
         let collector =
             remove_after.map(|after| ImageCollector::open(client.clone(), state_file, after));
         Arc::new(Self {
-            means: FetchContext {
+            context: FetchContext {
                 client,
                 ids: Arc::new(ImageIdAliases::open(folder.with_extension("ids.json"))),
                 spool: Spool::open(folder),
@@ -116,33 +116,33 @@ impl ImageDistributor {
             exports: InFlightTransfers::default(),
             permits: ImageReadPermissions::default(),
             hostname,
-            heard: OnceLock::new(),
+            cluster: OnceLock::new(),
             collector,
             known: Mutex::default(),
         })
     }
 
     /// Sets the cluster state: which managers to ask, and which nodes to refuse.
-    pub fn set_cluster_view(&self, heard: ClusterView) {
-        let _ = self.heard.set(heard);
+    pub fn set_cluster_view(&self, cluster: ClusterView) {
+        let _ = self.cluster.set(cluster);
     }
 
     /// Whether the newest known leader lists this node among the managers.
     fn is_manager(&self, node_id: &str) -> bool {
-        let heard = self.heard.get();
-        heard.is_some_and(|h| h.managers.borrow().iter().any(|m| m.node_id == node_id))
+        let cluster = self.cluster.get();
+        cluster.is_some_and(|c| c.managers.borrow().iter().any(|m| m.node_id == node_id))
     }
 
     /// Returns an error for certificates of another swarm, and of nodes that the newest known
     /// leader has listed as removed.
     fn check_peer(&self, peer: &Peer) -> skep_proto::Result<()> {
-        if peer.cluster_id != self.means.credentials.peer().cluster_id {
+        if peer.cluster_id != self.context.credentials.peer().cluster_id {
             return Err(Error::permission(
                 "the certificate belongs to another swarm",
             ));
         }
-        let removed = |heard: &ClusterView| heard.removed.borrow().contains(&peer.node_id);
-        if self.heard.get().is_some_and(removed) {
+        let removed = |cluster: &ClusterView| cluster.removed.borrow().contains(&peer.node_id);
+        if self.cluster.get().is_some_and(removed) {
             let text = format!("node {} was removed from the swarm", peer.node_id);
             return Err(Error::permission(text));
         }
@@ -152,7 +152,7 @@ impl ImageDistributor {
     /// Serves images to the other nodes, and the volumes of `peers`, until it is aborted.
     pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<VolumeTransfers>) {
         tokio::select! {
-            () = self.means.spool.clone().run_cleanup() => {}
+            () = self.context.spool.clone().run_cleanup() => {}
             () = self.collect_garbage() => {}
             () = serve::serve(self.clone(), &peers, listener) => {}
         }
@@ -218,7 +218,7 @@ impl ImageDistributor {
         }
         came?;
         // Tags the image so that users find it by name, unless the name is taken.
-        if !engine_has_image(&self.means.client, name).await? {
+        if !engine_has_image(&self.context.client, name).await? {
             self.tag(&id, name).await?;
             self.cache_image_id(name, id);
         }
@@ -227,7 +227,7 @@ impl ImageDistributor {
 
     /// Tags an image that the engine has; moves the tag if another image has it.
     async fn tag(&self, id: &Digest, name: &str) -> Result<()> {
-        let FetchContext { client, ids, .. } = &self.means;
+        let FetchContext { client, ids, .. } = &self.context;
         match ids.local_id(client, id).await? {
             Some(engine_id) => engine::tag_image(client, &engine_id, name).await,
             None => Err(RuntimeError::NoSuchImage(format!("no such image: {id}"))),
@@ -247,14 +247,14 @@ impl ImageDistributor {
                 Some(sources) => sources,
                 None => images.locate_image(asked).await.unwrap_or_default().sources,
             };
-            fetch::fetch(images.means.clone(), wanted, native, sources, progress).await
+            fetch::fetch(images.context.clone(), wanted, native, sources, progress).await
         })
     }
 
     /// Returns the reference by which the engine finds exactly the container's image: its name if
     /// that refers to this image, otherwise the id.
     pub async fn local_image_reference(&self, container: &ContainerSpec) -> Result<String> {
-        let FetchContext { client, ids, .. } = &self.means;
+        let FetchContext { client, ids, .. } = &self.context;
         let name = &container.image;
         let found = engine::inspect(client, name).await?;
         let meant = match container.image_id.as_str() {
@@ -274,7 +274,7 @@ impl ImageDistributor {
 
     /// Whether the engine has the image that a container is to run.
     pub async fn has_image(&self, container: &ContainerSpec) -> Result<bool> {
-        let FetchContext { client, ids, .. } = &self.means;
+        let FetchContext { client, ids, .. } = &self.context;
         let found = engine::inspect(client, &container.image).await?;
         let Some(id) = Digest::parse(&container.image_id) else {
             return Ok(found.is_some());
@@ -286,7 +286,7 @@ impl ImageDistributor {
 
     /// Lists all images that have a name, or only the one that `reference` refers to.
     async fn list_images(&self, reference: &str) -> Result<Vec<HeldImage>> {
-        let FetchContext { client, ids, .. } = &self.means;
+        let FetchContext { client, ids, .. } = &self.context;
         let reference = match Digest::parse(reference) {
             None => reference.to_owned(),
             Some(id) => match ids.local_id(client, &id).await? {
@@ -326,13 +326,13 @@ impl ImageDistributor {
         &self,
         ask: impl Fn(ImagesClient<Channel>) -> F,
     ) -> Option<T> {
-        let heard = self.heard.get()?;
-        let leader = heard.session.borrow().connected_to.clone();
-        let managers = heard.managers.borrow().clone();
+        let cluster = self.cluster.get()?;
+        let leader = cluster.session.borrow().connected_to.clone();
+        let managers = cluster.managers.borrow().clone();
         let mut addrs: Vec<String> = managers.into_iter().map(|m| m.addr).collect();
         addrs.retain(|addr| Some(addr) != leader.as_ref());
         for addr in leader.into_iter().chain(addrs) {
-            let trust = ClientTlsMode::Credentials(self.means.credentials.clone());
+            let trust = ClientTlsMode::Credentials(self.context.credentials.clone());
             let client = ImagesClient::new(dial_lazy(&addr, &trust, &dial_options()));
             match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
                 Ok(Ok(answer)) => return Some(answer.into_inner()),

@@ -35,7 +35,7 @@ impl ImageDistributor {
         digest: &Digest,
         reader: &str,
     ) -> Result<BlobSource> {
-        let FetchContext { spool, ids, .. } = &self.means;
+        let FetchContext { spool, ids, .. } = &self.context;
         let all = ids.all_ids(id);
         if all.contains(digest)
             && spool.get(digest).is_none()
@@ -64,7 +64,7 @@ impl ImageDistributor {
         digest: &Digest,
         reader: &str,
     ) -> Result<Arc<SpooledBlob>> {
-        let FetchContext { spool, ids, .. } = &self.means;
+        let FetchContext { spool, ids, .. } = &self.context;
         let all = ids.all_ids(id);
         let absent = || Error::new(Code::NotFound, format!("image {id} has no blob {digest}"));
         let export = match offer {
@@ -103,23 +103,23 @@ impl ImageDistributor {
     }
 
     fn can_peer_wait_for_download(&self, reader: &str) -> bool {
-        reader > self.means.credentials.peer().node_id.as_str()
+        reader > self.context.credentials.peer().node_id.as_str()
     }
 
     /// Exports the image into the spool, or joins an export in progress.
     fn export_to_spool(&self, id: &Digest) -> watch::Receiver<Progress> {
-        let (means, exported) = (self.means.clone(), id.clone());
+        let (context, exported) = (self.context.clone(), id.clone());
         self.exports.join_or_start(id, |open| async move {
             // Keeps the export running to its end, although each reader waits only for its own
             // blob.
             let _reader = open.subscribe();
-            let Some(engine_id) = means.ids.local_id(&means.client, &exported).await? else {
+            let Some(engine_id) = context.ids.local_id(&context.client, &exported).await? else {
                 let why = format!("no such image: {exported}");
                 return Err(RuntimeError::NoSuchImage(why));
             };
             let ids = [engine_id.clone(), exported];
-            engine::export_image(&means.client, ids, means.spool.clone()).await?;
-            fetch::record_image_id_aliases(&means, &engine_id).await;
+            engine::export_image(&context.client, ids, context.spool.clone()).await?;
+            fetch::record_image_id_aliases(&context, &engine_id).await;
             Ok(())
         })
     }

@@ -49,7 +49,7 @@ impl ImageDistributor {
         if self.is_manager(reader) || self.permits.is_granted(reader, id, Instant::now()) {
             return Ok(());
         }
-        let all = self.means.ids.all_ids(id);
+        let all = self.context.ids.all_ids(id);
         let request = MayReadRequest {
             node_id: reader.to_owned(),
             image_ids: all.iter().map(Digest::to_string).collect(),
@@ -66,8 +66,8 @@ impl ImageDistributor {
             }
         };
         // Asks managers until one agrees, because only the one that pushes an image knows of it.
-        let has_manager = match self.heard.get() {
-            Some(heard) => heard.knows_any_manager().await,
+        let has_manager = match self.cluster.get() {
+            Some(cluster) => cluster.knows_any_manager().await,
             None => false,
         };
         if !has_manager {

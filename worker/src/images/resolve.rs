@@ -19,15 +19,15 @@ const FURTHER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Resolves a name in this engine and, unless the image was never in a registry, in its registry.
 pub async fn resolve_image(
-    means: &FetchContext,
+    context: &FetchContext,
     reference: &str,
     ask_registry: bool,
     credentials: Option<DockerCredentials>,
 ) -> Result<ResolvedImage> {
-    let client = &means.client;
+    let client = &context.client;
     let image = engine::inspect(client, reference).await?;
     let mut resolved = image.as_ref().map(resolve_locally).unwrap_or_default();
-    let aliases = means.ids.other_ids(&resolved.image_id);
+    let aliases = context.ids.other_ids(&resolved.image_id);
     resolved.other_ids.extend(aliases);
     let in_containerd = image.as_ref().is_some_and(engine::uses_containerd_store);
     let mut digests = image.and_then(|i| i.repo_digests).unwrap_or_default();

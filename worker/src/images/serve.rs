@@ -49,10 +49,10 @@ pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumeTransfers, liste
         stranger_timeout: Duration::from_secs(1),
         ..AcceptOptions::default()
     };
-    let incoming = accept_with_options(listener, images.means.credentials.clone(), options);
+    let incoming = accept_with_options(listener, images.context.credentials.clone(), options);
     let own = images.clone();
     let access = AccessLayer::new(move |peer| own.check_peer(peer));
-    let volumes = peers.server(images.means.client.clone());
+    let volumes = peers.server(images.context.client.clone());
     let service = ImagePeerService {
         images,
         reads: Arc::new(Semaphore::new(READS_MAX)),
@@ -151,8 +151,8 @@ impl ImagePeer for ImagePeerService {
         self.authorise_manager(&request)?;
         let asked = request.into_inner();
         let credentials = parse_credentials(&asked.registry_auth).map_err(to_status)?;
-        let means = &self.images.means;
-        let resolved = resolve_image(means, &asked.reference, !asked.local, credentials);
+        let context = &self.images.context;
+        let resolved = resolve_image(context, &asked.reference, !asked.local, credentials);
         Ok(Response::new(ResolvedImage {
             hostname: self.images.hostname.clone(),
             ..resolved.await.map_err(to_status)?
@@ -163,8 +163,8 @@ impl ImagePeer for ImagePeerService {
         self.authorise_manager(&request)?;
         let asked = request.into_inner();
         let id = parse_digest("image_id", &asked.image_id)?;
-        let means = &self.images.means;
-        let has_it = means.ids.local_id(&means.client, &id).await;
+        let context = &self.images.context;
+        let has_it = context.ids.local_id(&context.client, &id).await;
         let (news, answer) = response_channel(WAITING_MAX, PAUSE_MAX);
         let is_missing = has_it.map_err(to_status)?.is_none();
         let (sources, query) = (Some(asked.sources), LocateImageRequest::default());

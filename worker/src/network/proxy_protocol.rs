@@ -49,7 +49,7 @@ struct ProxyState {
     /// Published ports with the PROXY protocol, by service.
     ways: RwLock<BTreeMap<Key, BTreeMap<u16, Arc<PortBackends>>>>,
     turn: AtomicUsize,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Whether the clients of a published port are sticky, and the tasks behind it.
@@ -62,7 +62,7 @@ pub async fn run(networks: Arc<Networks>) {
     let shared = Arc::new(ProxyState {
         ways: RwLock::default(),
         turn: AtomicUsize::new(0),
-        room: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     });
     let mut listeners = JoinSet::new();
     let mut known = Tables::default();
@@ -112,14 +112,14 @@ async fn listen(addr: IpAddr, shared: Arc<ProxyState>) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(room) = shared.room.clone().acquire_owned().await else {
+        let Ok(permit) = shared.permits.clone().acquire_owned().await else {
             return;
         };
         match listener.accept().await {
             Ok((client, from)) => {
                 let shared = shared.clone();
                 connections.spawn(async move {
-                    let _room = room;
+                    let _permit = permit;
                     let ended = async {
                         let asked = original_destination(&client)?;
                         proxy_connection(client, from, asked, &shared).await
@@ -268,7 +268,7 @@ mod tests {
         let shared = ProxyState {
             ways: RwLock::new(BTreeMap::from([(Key::default(), ports)])),
             turn: AtomicUsize::new(0),
-            room: Arc::new(Semaphore::new(1)),
+            permits: Arc::new(Semaphore::new(1)),
         };
         let mut user = TcpStream::connect(door.local_addr().unwrap())
             .await

@@ -52,7 +52,7 @@ pub async fn run_reconciler(networks: Arc<Networks>, bridges: Arc<BridgeNetworks
 }
 
 pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
-    let mut keeper = Reconciler {
+    let mut reconciler = Reconciler {
         planner: networks.new_planner(),
         wireguard: networks.new_wireguard(),
         networks: networks.clone(),
@@ -70,7 +70,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         tracing::warn!(%error, "cannot subscribe to the kernel's network change notifications; polling instead");
     });
     let mut notices = notices.ok();
-    let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
+    let (mut resynced_at, mut resync_at) = (Instant::now(), Instant::now());
     let mut unheard = networks.unheard.subscribe();
     let mut unanswered = networks.unanswered.subscribe();
     let mut unmade = networks.unmade.subscribe();
@@ -78,21 +78,21 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
     let mut engine_fault = networks.engine_fault.subscribe();
     let mut forget_at = None;
     loop {
-        let forget = tokio::time::sleep_until(forget_at.unwrap_or(look_at));
+        let forget = tokio::time::sleep_until(forget_at.unwrap_or(resync_at));
         let is_resync = tokio::select! {
             changed = tables.changed() => match changed {
                 Ok(()) => false,
                 Err(_) => return,
             },
-            () = tokio::time::sleep_until(look_at) => true,
-            () = keeper.wireguard.wait_for_exit() => true,
+            () = tokio::time::sleep_until(resync_at) => true,
+            () = reconciler.wireguard.wait_for_exit() => true,
             noticed = wait_for_external_change(notices.as_ref()) => {
                 if let Err(error) = noticed {
                     tracing::warn!(%error,
                         "lost the kernel's network change notifications; polling instead");
                     notices = None;
                 }
-                look_at = look_at.min(next_check_time(looked_at));
+                resync_at = resync_at.min(next_check_time(resynced_at));
                 continue;
             }
             _ = async {
@@ -104,39 +104,39 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
                     changed = engine_fault.changed() => changed,
                 }
             } => {
-                keeper.publish_report();
+                reconciler.publish_report();
                 continue;
             }
             () = forget, if forget_at.is_some() => {
-                keeper.delete_stale_connections().await;
+                reconciler.delete_stale_connections().await;
                 forget_at = None;
                 continue;
             }
         };
         let now = tables.borrow_and_update().clone();
         // Until a leader has sent network tables, the kernel keeps the state of an earlier run.
-        let step = async { now.revision == 0 || keeper.apply_tables(&now, is_resync).await };
+        let step = async { now.revision == 0 || reconciler.apply_tables(&now, is_resync).await };
         let (is_done, was_disturbed) = run_detecting_external_changes(notices.as_ref(), step).await;
         if is_resync || !is_done {
-            looked_at = Instant::now();
+            resynced_at = Instant::now();
             let interval = notices.as_ref().map_or(POLL_INTERVAL, |_| RESYNC_INTERVAL);
-            look_at = looked_at + if is_done { interval } else { RETRY_INTERVAL };
+            resync_at = resynced_at + if is_done { interval } else { RETRY_INTERVAL };
         }
         if was_disturbed {
-            look_at = look_at.min(next_check_time(looked_at));
+            resync_at = resync_at.min(next_check_time(resynced_at));
         }
-        if keeper.is_untidy {
-            look_at = look_at.min(Instant::now() + TIDY_DELAY);
+        if reconciler.is_untidy {
+            resync_at = resync_at.min(Instant::now() + TIDY_DELAY);
         }
-        if !keeper.stale.is_empty() && forget_at.is_none() {
+        if !reconciler.stale.is_empty() && forget_at.is_none() {
             forget_at = Some(Instant::now() + CONNTRACK_DELAY);
         }
     }
 }
 
 /// Returns the time of the reconciliation after a notification: debounced and rate-limited.
-fn next_check_time(looked_at: Instant) -> Instant {
-    (Instant::now() + NOTICE_DELAY).max(looked_at + NOTICE_INTERVAL)
+fn next_check_time(resynced_at: Instant) -> Instant {
+    (Instant::now() + NOTICE_DELAY).max(resynced_at + NOTICE_INTERVAL)
 }
 
 /// Runs `work` and returns whether others changed something meanwhile. Reads notifications all the
@@ -146,12 +146,12 @@ async fn run_detecting_external_changes<T>(
     work: impl Future<Output = T>,
 ) -> (T, bool) {
     tokio::pin!(work);
-    let (mut is_deaf, mut was_disturbed) = (false, false);
+    let (mut has_failed, mut was_disturbed) = (false, false);
     loop {
         tokio::select! {
             done = &mut work => return (done, was_disturbed),
-            noticed = wait_for_external_change(notices), if !is_deaf => {
-                is_deaf = noticed.is_err();
+            noticed = wait_for_external_change(notices), if !has_failed => {
+                has_failed = noticed.is_err();
                 was_disturbed = true;
             }
         }
@@ -207,13 +207,13 @@ impl Reconciler {
         let here = self.planner.local_host(now);
         let is_other = self.wireguard.reconcile(now, &here, is_resync).await;
         self.planner.seals = self.wireguard.is_up();
-        let is_small = self.is_in_use
+        let is_incremental = self.is_in_use
             && self.applied.revision != 0
             && !is_other
             && !is_resync
             && self.planner.local_host(&self.applied) == here;
         let mut is_done = false;
-        if is_small {
+        if is_incremental {
             let (mut old, mut new) = self.planner.plan_changes(&self.applied, now);
             ipv6::drop_neighbours_of_missing_bridges(&mut old);
             ipv6::drop_neighbours_of_missing_bridges(&mut new);

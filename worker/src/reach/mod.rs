@@ -47,8 +47,8 @@ impl<R: Runtime> ContainerAccess<R> {
         let permit = self.permits.clone().try_acquire_owned().ok();
         let client = crate::logs::create_log_client(addr, &self.credentials);
         tokio::spawn(async move {
-            let contact = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
-            relay::relay_connection(client, order.id.clone(), contact).await;
+            let streams = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
+            relay::relay_connection(client, order.id.clone(), streams).await;
             drop(permit);
         });
     }
@@ -77,15 +77,15 @@ async fn connect_to_target<R: Runtime>(
         let is_id =
             reach.reference.len() == 64 && reach.reference.bytes().all(|b| b.is_ascii_hexdigit());
         if is_id && matches!(what, What::Ways(_)) {
-            let contact = runtime.reach(&reach.reference, what).await;
-            return contact.map_err(|error| error.to_string());
+            let streams = runtime.reach(&reach.reference, what).await;
+            return streams.map_err(|error| error.to_string());
         }
         // Trials are frequent, and their command may have a password in it.
         if !matches!(what, What::TryBackupDestination(_)) {
             tracing::info!(?what, "handling a volume request for this host");
         }
-        let contact = runtime.volumes(what).await;
-        return contact.map_err(|error| error.to_string());
+        let streams = runtime.volumes(what).await;
+        return streams.map_err(|error| error.to_string());
     }
     let (container, state) = board
         .container_and_state(&order.task_id)
@@ -103,6 +103,6 @@ async fn connect_to_target<R: Runtime>(
         container,
         "opening a connection to a container"
     );
-    let contact = runtime.reach(&container, what).await;
-    contact.map_err(|error| error.to_string())
+    let streams = runtime.reach(&container, what).await;
+    streams.map_err(|error| error.to_string())
 }

@@ -23,11 +23,11 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Sender = mpsc::Sender<ReachResponse>;
 
-/// Calls the leader while the connection `contact` is opened, then copies data between the two.
+/// Calls the leader while the container's `streams` are opened, then copies data between the two.
 pub async fn relay_connection(
     mut client: Client,
     id: String,
-    contact: impl Future<Output = Result<ContainerStreams, String>>,
+    streams: impl Future<Output = Result<ContainerStreams, String>>,
 ) {
     let (out, responses) = mpsc::channel(MESSAGES_MAX);
     let first = ReachResponse {
@@ -37,7 +37,7 @@ pub async fn relay_connection(
     // Cannot fail, because the receiver is still here.
     let _ = out.send(first).await;
     let call = client.reached(ReceiverStream::new(responses));
-    let Some((called, contact)) = open_both_ends(call, contact, &out).await else {
+    let Some((called, streams)) = open_both_ends(call, streams, &out).await else {
         tracing::debug!(
             id,
             "the client disconnected while connecting to the container"
@@ -55,11 +55,11 @@ pub async fn relay_connection(
             return;
         }
     };
-    let end = match contact {
-        Ok(contact) => {
+    let end = match streams {
+        Ok(streams) => {
             // The client may disconnect while no data flows.
             tokio::select! {
-                end = copy_streams(contact, requests, &out) => end,
+                end = copy_streams(streams, requests, &out) => end,
                 () = out.closed() => None,
             }
         }
@@ -76,19 +76,19 @@ pub async fn relay_connection(
 /// take forever: a disk that does not answer, for example.
 async fn open_both_ends<A, B>(
     call: impl Future<Output = A>,
-    contact: impl Future<Output = B>,
+    streams: impl Future<Output = B>,
     out: &Sender,
 ) -> Option<(A, B)> {
     tokio::select! {
         biased;
-        both = async { tokio::join!(call, contact) } => Some(both),
+        both = async { tokio::join!(call, streams) } => Some(both),
         () = out.closed() => None,
     }
 }
 
 /// Copies data until the end; returns the last message, or `None` if the client has disconnected.
 async fn copy_streams(
-    contact: ContainerStreams,
+    streams: ContainerStreams,
     requests: Streaming<ReachRequest>,
     out: &Sender,
 ) -> Option<ReachEnd> {
@@ -98,7 +98,7 @@ async fn copy_streams(
         mut output,
         resize,
         exit,
-    } = contact;
+    } = streams;
     let reached = Reached {
         tty,
         ..Reached::default()

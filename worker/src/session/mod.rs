@@ -99,10 +99,10 @@ impl<R: Runtime> Session<R> {
         let mut period = Duration::ZERO;
         loop {
             let addrs: Vec<String> = known.managers.iter().map(|m| m.addr.clone()).collect();
-            let seek = LeaderSearch::new(&known.leader, &addrs, &self.seeds, period);
+            let search = LeaderSearch::new(&known.leader, &addrs, &self.seeds, period);
             let leaving = self.leaving.clone();
             let opened = tokio::select! {
-                opened = self.open(&mut dialer, seek, &mut known, &heartbeater) => opened,
+                opened = self.open(&mut dialer, search, &mut known, &heartbeater) => opened,
                 () = leaving.cancelled() => return,
             };
             period = opened.heartbeat_period();

@@ -90,15 +90,15 @@ impl<R: Runtime> Session<R> {
     pub async fn open(
         &self,
         dialer: &mut Dialer,
-        mut seek: LeaderSearch,
+        mut search: LeaderSearch,
         known: &mut KnownManagers,
         heartbeater: &HeartbeatSender,
     ) -> OpenSession {
-        dialer.retain(|addr| seek.is_candidate(addr));
+        dialer.retain(|addr| search.is_candidate(addr));
         let start = Instant::now();
         let mut asked = FuturesUnordered::new();
         let mut under_way = BTreeSet::new();
-        for (addr, wait) in seek.initial_attempts() {
+        for (addr, wait) in search.initial_attempts() {
             under_way.insert(addr.clone());
             asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));
         }
@@ -149,12 +149,12 @@ impl<R: Runtime> Session<R> {
             if let Some(hint) = refused.hint
                 && !under_way.contains(&hint)
                 && hint != addr
-                && seek.should_follow_redirect(&hint)
+                && search.should_follow_redirect(&hint)
             {
                 under_way.insert(hint.clone());
                 asked.push(self.try_open_session(dialer.channel(&hint), hint, Duration::ZERO));
             }
-            if let Some(wait) = seek.retry_delay(&addr, answer, start.elapsed())
+            if let Some(wait) = search.retry_delay(&addr, answer, start.elapsed())
                 && under_way.insert(addr.clone())
             {
                 asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));

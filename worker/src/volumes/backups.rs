@@ -123,8 +123,8 @@ mod tests {
 
     use super::*;
 
-    async fn whole(contact: ContainerStreams) -> Vec<u8> {
-        let pieces = contact.output.map(|piece| piece.unwrap().data.to_vec());
+    async fn whole(streams: ContainerStreams) -> Vec<u8> {
+        let pieces = streams.output.map(|piece| piece.unwrap().data.to_vec());
         pieces.concat().await
     }
 

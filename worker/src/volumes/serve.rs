@@ -95,7 +95,7 @@ impl VolumePeer for VolumePeerService {
             since: asked.since.clone(),
             ..read
         };
-        let contact = super::read_volume(&self.client, read)
+        let streams = super::read_volume(&self.client, read)
             .await
             .map_err(to_peer_error)?;
         let (chunks, answer) = response_channel(PIECES_MAX, PAUSE_MAX);
@@ -103,7 +103,7 @@ impl VolumePeer for VolumePeerService {
         let end = fail_if_incomplete(is_whole.clone());
         tokio::spawn(async move {
             let sent = tokio::select! {
-                sent = send_volume_data(contact.output, &chunks) => sent,
+                sent = send_volume_data(streams.output, &chunks) => sent,
                 () = chunks.closed() => false,
                 () = withdrawn.cancelled() => {
                     let error = Error::unavailable("the manager cancelled the volume move");

@@ -230,7 +230,7 @@ async fn start_relay_listeners(
         client: client.clone(),
         namespace: namespace.clone(),
         shared: shared.clone(),
-        room: Semaphore::new(QUERIES_MAX),
+        permits: Semaphore::new(QUERIES_MAX),
     });
     let mut servers = JoinSet::new();
     servers.spawn(serve_udp(relay.clone(), Arc::new(udp)));
@@ -286,7 +286,7 @@ struct Relay {
     client: RelayedContainer,
     namespace: Namespace,
     shared: Arc<DnsServerState>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl Relay {
@@ -310,7 +310,7 @@ impl Relay {
     }
 
     async fn query_engine_dns(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
-        let _room = self.room.try_acquire().map_err(io::Error::other)?;
+        let _permit = self.permits.try_acquire().map_err(io::Error::other)?;
         if is_udp {
             let socket = bind_udp_socket(&self.namespace, (BYPASS.into(), 0)).await?;
             return exchange_udp(&socket, ENGINE_RESOLVER, question).await;

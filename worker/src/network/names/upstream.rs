@@ -30,7 +30,7 @@ const REFUSED: u8 = 5;
 pub struct UpstreamResolvers {
     path: PathBuf,
     read: Mutex<(Option<SystemTime>, Vec<SocketAddr>)>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl UpstreamResolvers {
@@ -39,7 +39,7 @@ impl UpstreamResolvers {
         Self {
             path,
             read: Mutex::default(),
-            room: Semaphore::new(IN_FLIGHT_MAX),
+            permits: Semaphore::new(IN_FLIGHT_MAX),
         }
     }
 
@@ -51,7 +51,7 @@ impl UpstreamResolvers {
         is_udp: bool,
         theirs: Vec<SocketAddr>,
     ) -> Option<Vec<u8>> {
-        let _room = self.room.try_acquire().ok()?;
+        let _permit = self.permits.try_acquire().ok()?;
         let servers = if theirs.is_empty() {
             self.servers()
         } else {

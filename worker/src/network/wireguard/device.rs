@@ -36,7 +36,7 @@ struct DeviceState {
     device: Option<Value>,
     tunnel: Option<Value>,
     /// MTU of the device that has this host's address.
-    room: Option<u32>,
+    underlay_mtu: Option<u32>,
     /// State that `wg` reports; `None`: there is no WireGuard device.
     wireguard: Option<WgDump>,
     frames: BTreeMap<String, String>,
@@ -73,7 +73,7 @@ impl DeviceState {
             match str_field(&row, "ifname") {
                 Some(WIREGUARD) => found.device = Some(row),
                 Some(SEALED) => found.tunnel = Some(row),
-                Some(_) => found.room = link_mtu(&row),
+                Some(_) => found.underlay_mtu = link_mtu(&row),
                 None if row.get("mac").is_some() => {
                     found.frames.insert(word("mac"), word("dst"));
                 }
@@ -163,8 +163,8 @@ pub async fn configure_device(
     let Some(wireguard) = found.wireguard.as_ref().filter(|_| found.is_usable()) else {
         return Err(format!("cannot query device {WIREGUARD} with `wg`"));
     };
-    let room = found.room.unwrap_or(MTU_DEFAULT);
-    let mtu = room.saturating_sub(DEVICE_BYTES + Family::from_addr(&addr).header_bytes());
+    let underlay_mtu = found.underlay_mtu.unwrap_or(MTU_DEFAULT);
+    let mtu = underlay_mtu.saturating_sub(DEVICE_BYTES + Family::from_addr(&addr).header_bytes());
 
     let mut lines = String::new();
     let device = found.device.as_ref();

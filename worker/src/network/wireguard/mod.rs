@@ -50,9 +50,9 @@ pub struct Wireguard {
     applied: Option<AppliedConfig>,
     /// Connection to the userspace WireGuard process, where the kernel has no WireGuard; it closes
     /// when the process ends.
-    life: Option<UnixStream>,
+    userspace: Option<UnixStream>,
     /// Whether this host is known to support WireGuard.
-    is_able: bool,
+    is_supported: bool,
 }
 
 /// Input from which the WireGuard device was last configured.
@@ -84,9 +84,9 @@ impl Wireguard {
 
     /// Waits until the userspace WireGuard process ends; forever if there is none.
     pub async fn wait_for_exit(&self) {
-        match &self.life {
+        match &self.userspace {
             // The process sends nothing unasked, so its socket becomes readable only at its end.
-            Some(life) => drop(life.readable().await),
+            Some(userspace) => drop(userspace.readable().await),
             None => std::future::pending().await,
         }
     }
@@ -125,7 +125,7 @@ impl Wireguard {
         let is_new = *done.as_ref().unwrap_or(&true);
         if done.is_err() {
             self.applied = None;
-            self.life = None;
+            self.userspace = None;
         }
         let why = done.err().unwrap_or_default();
         encryption.error.clone_from(&why);
@@ -146,11 +146,11 @@ impl Wireguard {
         let config = Config::from_peers(&tables.peers, &self.node_id, here, &keys.public_keys());
         let before = self.applied.as_ref().map(|applied| &applied.config);
         let is_new = device::configure_device(&config, before, keys, here).await?;
-        let is_alive = |life: &UnixStream| life.try_read(&mut [0]).is_err();
-        if !self.life.as_ref().is_some_and(is_alive) {
-            self.life = device::connect_userspace().await;
+        let is_alive = |userspace: &UnixStream| userspace.try_read(&mut [0]).is_err();
+        if !self.userspace.as_ref().is_some_and(is_alive) {
+            self.userspace = device::connect_userspace().await;
         }
-        self.is_able = true;
+        self.is_supported = true;
         self.applied = Some(AppliedConfig {
             peers: tables.peers.clone(),
             here: here.clone(),
@@ -163,11 +163,11 @@ impl Wireguard {
     /// supports them.
     async fn tear_down(&mut self) -> Result<bool, String> {
         self.applied = None;
-        self.life = None;
+        self.userspace = None;
         remove_wireguard().await?;
-        if !self.is_able {
+        if !self.is_supported {
             device::check_support().await?;
-            self.is_able = true;
+            self.is_supported = true;
         }
         Ok(false)
     }
