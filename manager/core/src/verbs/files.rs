@@ -14,6 +14,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
+use super::references::scaling_file_name;
 use super::update_service::replace_spec;
 use super::{
     Context, ExecutedWrite, check_version, new_meta, put_change, references, remove as removal,
@@ -190,7 +191,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
         return Err(Error::precondition(message).on(about).hint(hint));
     }
     let mut services = context.world.services();
-    let measured = services.find(|s| references::is_used_for_scaling(s, kind, name));
+    let measured =
+        services.find(|s| scaling_file_name(s, kind).is_some_and(|n| n.eq_ignore_ascii_case(name)));
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
         let service = service.name();
         let message = format!("{word} '{name}' is in use for autoscaling {service}");
@@ -235,8 +237,9 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executed
         configs.into_iter().map(|c| c as File).collect()
     };
     let is_kept = |file: &File| world.services_retaining_file(file.id()).next().is_some();
-    let kept = all.iter().filter(|f| is_kept(f));
-    let kept_names: BTreeSet<String> = kept.map(|f| f.name().to_lowercase()).collect();
+    let kept = all.iter().filter(|f| is_kept(f)).map(|f| f.name());
+    let for_scaling = world.services().filter_map(|s| scaling_file_name(s, kind));
+    let kept_names: BTreeSet<String> = kept.chain(for_scaling).map(str::to_lowercase).collect();
     let removed: Vec<&str> = all
         .iter()
         .filter(|file| {

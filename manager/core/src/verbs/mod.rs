@@ -190,7 +190,7 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::SetStopped(verb) => run_service::set_stopped(context, verb),
         Verb::SteerUpdate(verb) => steer_update::control_update(context, verb),
         Verb::RebalanceService(verb) => rebalance::rebalance(context, verb),
-        Verb::HoldSlot(verb) => hold::update_slot_lock(context, verb),
+        Verb::HoldSlot(verb) => hold::update_hold(context, verb),
         Verb::CreateFile(verb) => files::create(context, verb),
         Verb::UpdateFile(verb) => files::update(context, verb),
         Verb::RemoveFile(verb) => files::remove(context, verb),

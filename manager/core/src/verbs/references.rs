@@ -70,16 +70,13 @@ fn check_prometheus_files(world: &World, spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-/// Whether a service's Prometheus server needs the secret or config `name`.
-pub(super) fn is_used_for_scaling(service: &Service, kind: Kind, name: &str) -> bool {
-    let scaling = service.spec.as_ref().and_then(|s| s.scaling.as_ref());
-    let measure = scaling.and_then(|s| s.prometheus.as_ref());
-    measure.is_some_and(|measure| {
-        let used = match kind {
-            Kind::Secret => &measure.secret,
-            _ => &measure.ca,
-        };
-        used.eq_ignore_ascii_case(name)
+/// Returns the name of the secret or config with which a service's Prometheus server is queried.
+pub(super) fn scaling_file_name(service: &Service, kind: Kind) -> Option<&str> {
+    let scaling = service.spec.as_ref()?.scaling.as_ref()?;
+    let measure = scaling.prometheus.as_ref()?;
+    Some(match kind {
+        Kind::Secret => &measure.secret,
+        _ => &measure.ca,
     })
 }
 

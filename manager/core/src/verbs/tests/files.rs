@@ -387,3 +387,27 @@ fn kubernetes_objects_are_not_pruned() {
     assert_eq!(pruned.related.len(), 1);
     assert!(swarm.world.config_or_kube_object_by_name("kept").is_some());
 }
+
+#[test]
+fn a_secret_that_autoscaling_uses_is_neither_pruned_nor_removed() {
+    let mut swarm = Swarm::founded();
+    swarm.ok(secret("token", "a"));
+    swarm.ok(secret("unused", "b"));
+    let mut spec = using("web", &[]);
+    spec.scaling = Some(Scaling {
+        min: 1,
+        max: 5,
+        prometheus: Some(PrometheusMeasure {
+            url: "https://prometheus:9090".into(),
+            query: "sum(hits)".into(),
+            per_task: 10.0,
+            secret: "Token".into(),
+            ..PrometheusMeasure::default()
+        }),
+        ..Scaling::default()
+    });
+    swarm.ok(create(spec));
+    assert_eq!(prune(&mut swarm, true).len(), 1);
+    let error = swarm.err(remove(Kind::Secret, "token"));
+    assert!(error.message.contains("in use for autoscaling"), "{error}");
+}
