@@ -217,8 +217,22 @@ fn box_future<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
 }
 
 async fn run(cli: Cli, ui: &mut Ui) -> CommandResult {
-    let session = &Session::new(cli.connection);
-    match cli.command {
+    let is_dry_run = match &cli.command {
+        Command::Node(command) => command.is_dry_run(),
+        Command::Service(command) => command.is_dry_run(),
+        Command::Stack(command) => command.is_dry_run(),
+        _ => false,
+    };
+    let result = run_command(cli.command, ui, &Session::new(cli.connection)).await;
+    result.map_err(|failure| match (failure.exit, failure.error) {
+        // After a dry run, 1 means that something would change.
+        (Exit::Failed, Some(error)) if is_dry_run => CommandError::new(Exit::NotPlanned, error),
+        (exit, error) => CommandError { exit, error },
+    })
+}
+
+async fn run_command(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
+    match command {
         Command::Swarm(command) => box_future(move || swarm::run(command, ui, session)).await,
         Command::Node(command) => box_future(move || node::run(command, ui, session)).await,
         Command::Service(command) => box_future(move || service::run(command, ui, session)).await,

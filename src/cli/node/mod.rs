@@ -30,6 +30,12 @@ pub enum Command {
     Rm(rm::Args),
 }
 
+impl Command {
+    pub(super) fn is_dry_run(&self) -> bool {
+        matches!(self, Self::Update(args) if args.dry_run.dry_run)
+    }
+}
+
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
         Command::Ls(args) => ls::run(args, ui, session).await,

@@ -14,7 +14,7 @@ use super::address::change_manager_addr;
 use super::{drain, volumes};
 use crate::cli::service::plan::DryRunFlags;
 use crate::cli::values::parse_duration;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Update a node
@@ -34,7 +34,7 @@ pub struct Args {
           value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE", value_parser = parse::parse_enum_variant::<Role>)]
     role: Option<Role>,
@@ -167,8 +167,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         apply_permissions(&args, spec)
     };
     if args.dry_run.dry_run {
-        let asked = build_update_request(&client, &args.node, edit).await;
-        let (node, drain) = asked.map_err(|error| CommandError::new(Exit::NotPlanned, error))?;
+        let (node, drain) = build_update_request(&client, &args.node, edit).await?;
         return volumes::print_drain_plan(ui, &client, &args.dry_run, &node, drain).await;
     }
     let mut planned = Vec::new();

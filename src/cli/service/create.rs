@@ -55,7 +55,7 @@ pub struct Args {
     #[command(flatten)]
     pinning: ImagePinningFlags,
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     #[command(flatten)]

@@ -65,6 +65,19 @@ pub enum Command {
     Abort(update_control::Args),
 }
 
+impl Command {
+    pub(super) fn is_dry_run(&self) -> bool {
+        match self {
+            Self::Create(args) => args.dry_run.dry_run,
+            Self::Update(args) => args.dry_run.dry_run,
+            Self::Scale(args) => args.dry_run.dry_run,
+            Self::Rollback(args) => args.dry_run.dry_run,
+            Self::Plan(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Runs a subcommand. Large futures are boxed, because together they would overflow a small stack.
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {

@@ -14,7 +14,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix

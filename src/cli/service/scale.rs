@@ -15,7 +15,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// A service and its new number of replicas

@@ -52,7 +52,7 @@ pub struct Args {
     #[command(flatten)]
     pinning: ImagePinningFlags,
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     /// Only update if the service is still at this version, which a plan shows
     #[arg(long, value_name = "VERSION")]
     check_version: Option<u64>,

@@ -23,7 +23,7 @@ use crate::cli::service::image::ImagePinningFlags;
 use crate::cli::service::plan::DryRunFlags;
 use crate::cli::service::registry;
 use crate::cli::stored_file::StoredSecretOrConfig;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Deploy a stack from a compose file, or update an existing one
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long)]
     image_from_here: bool,
     #[command(flatten)]
-    dry_run: DryRunFlags,
+    pub(super) dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// Name of the stack [default: the file's own name]
@@ -61,33 +61,19 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let refused = |error: Error| {
-        if args.dry_run.dry_run {
-            CommandError::new(Exit::NotPlanned, error)
-        } else {
-            error.into()
-        }
-    };
-    let mut stack = args
-        .source
-        .load_stack(ui, args.stack.clone())
-        .map_err(refused)?;
+    let mut stack = args.source.load_stack(ui, args.stack.clone())?;
     if args.with_registry_auth {
         for service in &mut stack.services {
             registry::add_credentials(ui, task_mut(&mut service.spec)).await?;
         }
     }
     let client = session.client().await?;
-    check_external_objects_exist(&client, &stack)
-        .await
-        .map_err(refused)?;
+    check_external_objects_exist(&client, &stack).await?;
     let present = DeployedStack::fetch(&client, &stack.name).await?;
     if !args.dry_run.dry_run {
         validate_deploy(ui, &client, &stack, &present).await?;
     }
-    resolve_images(&args, ui, &client, &mut stack, &present)
-        .await
-        .map_err(refused)?;
+    resolve_images(&args, ui, &client, &mut stack, &present).await?;
     if args.dry_run.dry_run {
         return apply::print_deploy_plan(ui, &client, &stack, args.prune, &args.dry_run).await;
     }

@@ -1,11 +1,9 @@
 //! `skep stack diff`
 
-use skep_proto::Error;
-
 use super::apply;
 use super::source::ComposeSource;
 use crate::cli::service::plan::DryRunFlags;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 use clap_complete::ArgValueCandidates;
 
@@ -29,12 +27,9 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let refused = |error: Error| CommandError::new(Exit::NotPlanned, error);
-    let stack = args.source.load_stack(ui, args.stack).map_err(refused)?;
+    let stack = args.source.load_stack(ui, args.stack)?;
     let client = session.client().await?;
-    super::deployed::check_external_objects_exist(&client, &stack)
-        .await
-        .map_err(refused)?;
+    super::deployed::check_external_objects_exist(&client, &stack).await?;
     let how = DryRunFlags::for_plan(args.format);
     apply::print_deploy_plan(ui, &client, &stack, args.prune, &how).await
 }

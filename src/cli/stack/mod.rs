@@ -32,6 +32,16 @@ pub enum Command {
     Adopt(adopt::Args),
 }
 
+impl Command {
+    pub(super) fn is_dry_run(&self) -> bool {
+        match self {
+            Self::Deploy(args) => args.dry_run.dry_run,
+            Self::Diff(_) => true,
+            _ => false,
+        }
+    }
+}
+
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
         Command::Deploy(args) => Box::pin(deploy::run(*args, ui, session)).await,

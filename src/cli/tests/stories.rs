@@ -219,3 +219,22 @@ async fn missing_log_lines_are_reported_per_node() {
         "Warning: logs from node beta are missing: it is down\n"
     );
 }
+
+#[tokio::test]
+async fn a_dry_run_that_fails_does_not_report_changes() {
+    let host = Host::start().await;
+    for line in [
+        "service plan missing",
+        "service update --dry-run missing",
+        "service rollback --dry-run missing",
+        "node update --dry-run --availability drain missing",
+        "stack diff -c /missing.yaml shop",
+        "stack deploy --dry-run -c /missing.yaml shop",
+    ] {
+        let said = host.skep(line).await;
+        assert_eq!(said.exit, Exit::NotPlanned, "{line}: {said:?}");
+        assert!(said.err.contains("missing"), "{line}: {said:?}");
+    }
+    let said = host.skep("service update missing").await;
+    assert_eq!(said.exit, Exit::Failed, "{said:?}");
+}
