@@ -1,9 +1,10 @@
 //! File with a manager's keys.
 
-use std::fs::{DirBuilder, File as Disk, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,36 +13,12 @@ use skep_proto::seal::{KEY_BYTES, Key, format_key_id};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, LEVEL, Result};
 
+use super::{DataKeys, KeyState, LoadedKeys, LockedKeys, ManagerKeys};
 use crate::clock::now_ns;
 
 /// Mode of the key file: readable by root only.
 const MODE: u32 = 0o600;
 const FOLDER_MODE: u32 = 0o700;
-
-/// Decrypted content of the key file.
-#[derive(Debug, Clone)]
-pub struct KeyFileContent {
-    /// Key that encrypts the manager's store.
-    pub current: Key,
-    /// Older keys, newest first; parts of the store may still be encrypted with them.
-    pub older: Vec<Key>,
-    /// Whether parts of the store may be unencrypted.
-    pub unsealed: bool,
-    /// Keys that wrap the node's private key, newest first.
-    pub node_keys: Vec<Key>,
-    /// State version of the lock setting that this file follows.
-    pub version: u64,
-    /// Level of the state that the keys encrypt.
-    pub level: u32,
-}
-
-/// State of the key file on disk.
-pub enum KeyFile {
-    /// Unencrypted: usable at once.
-    Open(Box<KeyFileContent>),
-    /// Encrypted: the swarm's unlock key is needed.
-    Locked(LockedContent),
-}
 
 /// Encrypted content, which an unlock key decrypts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,7 +28,7 @@ pub struct LockedContent {
     pub key: String,
     /// When the keys were locked, ns since 1970.
     pub since_ns: i64,
-    /// The encrypted [`KeyFileContent`].
+    /// The encrypted [`StoredKeys`].
     sealed: String,
 }
 
@@ -84,7 +61,7 @@ struct RequiredLevel {
 }
 
 /// Reads the key file; `None` if it does not exist.
-pub fn read(path: &Path) -> Result<Option<KeyFile>> {
+pub(super) fn read(path: &Path) -> Result<Option<LoadedKeys>> {
     let text = match std::fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -92,14 +69,18 @@ pub fn read(path: &Path) -> Result<Option<KeyFile>> {
     };
     let written = serde_json::from_slice(&text).map_err(|e| unusable_keys_error(path, e))?;
     Ok(Some(match written {
-        StoredKeyFile::Open(keys) => KeyFile::Open(Box::new(parse_content(path, &keys)?)),
-        StoredKeyFile::Locked(locked) => KeyFile::Locked(locked),
+        StoredKeyFile::Open(keys) => LoadedKeys::Open(parse_keys(path, &keys, None)?),
+        StoredKeyFile::Locked(locked) => LoadedKeys::Locked(LockedKeys {
+            path: path.to_owned(),
+            locked,
+        }),
     }))
 }
 
 /// Decrypts the content. The key's name has been checked, so a failure means a damaged file, not a
 /// wrong key.
-pub fn decrypt(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<KeyFileContent> {
+pub(super) fn decrypt(file: &LockedKeys, key: &UnlockKey) -> Result<Arc<ManagerKeys>> {
+    let LockedKeys { path, locked } = file;
     let sealed = STANDARD
         .decode(&locked.sealed)
         .map_err(|e| unusable_keys_error(path, e))?;
@@ -109,24 +90,24 @@ pub fn decrypt(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<K
     let why = "the file was modified or damaged: integrity check failed";
     let text = text.ok_or_else(|| unusable_keys_error(path, why))?;
     let keys = serde_json::from_slice(&text).map_err(|e| unusable_keys_error(path, e))?;
-    parse_content(path, &keys)
+    parse_keys(path, &keys, Some(key.clone()))
 }
 
 /// Replaces the key file atomically, even if the power fails.
-pub fn write(path: &Path, content: &KeyFileContent, lock: Option<&UnlockKey>) -> Result<()> {
+pub(super) fn write(path: &Path, data: &DataKeys, state: &KeyState) -> Result<()> {
     let encoded = |key: &Key| STANDARD.encode(key.secret());
-    let data = std::iter::once(&content.current).chain(&content.older);
+    let data_keys = std::iter::once(&data.current).chain(&data.older);
     let keys = StoredKeys {
-        needs_newer_skep: (content.level > 1).then(|| RequiredLevel {
-            level: content.level,
+        needs_newer_skep: (state.level > 1).then(|| RequiredLevel {
+            level: state.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }),
-        data: data.map(encoded).collect(),
-        unsealed: content.unsealed,
-        node: content.node_keys.iter().map(encoded).collect(),
-        version: content.version,
+        data: data_keys.map(encoded).collect(),
+        unsealed: data.unsealed,
+        node: state.node_keys.iter().map(encoded).collect(),
+        version: state.version,
     };
-    let written = match lock {
+    let written = match &state.lock {
         None => StoredKeyFile::Open(keys),
         Some(lock) => {
             let text = serde_json::to_vec(&keys).map_err(|e| Error::internal(e.to_string()))?;
@@ -165,14 +146,14 @@ fn replace_atomically(path: &Path, text: &[u8]) -> std::io::Result<()> {
     file.write_all(text)?;
     file.sync_all()?;
     std::fs::rename(&new, path)?;
-    Disk::open(folder)?.sync_all()
+    File::open(folder)?.sync_all()
 }
 
 fn aead_associated_data(since_ns: i64) -> Vec<u8> {
     format!("manager keys since {since_ns}").into_bytes()
 }
 
-fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
+fn parse_keys(path: &Path, keys: &StoredKeys, lock: Option<UnlockKey>) -> Result<Arc<ManagerKeys>> {
     let needs = keys.needs_newer_skep.as_ref();
     let level = needs.map_or(1, |needs| needs.level);
     if let Some(needs) = needs.filter(|_| level > LEVEL) {
@@ -199,14 +180,15 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
         let why = "the file contains no key for the store";
         return Err(unusable_keys_error(path, why));
     }
-    Ok(KeyFileContent {
-        current: data.remove(0),
-        older: data,
-        unsealed: keys.unsealed,
+    let current = data.remove(0);
+    let data = DataKeys::new(current, data, keys.unsealed);
+    let state = KeyState {
         node_keys: keys.node.iter().map(key).collect::<Result<Vec<Key>>>()?,
+        lock,
         version: keys.version,
         level,
-    })
+    };
+    Ok(ManagerKeys::new(path, data, state))
 }
 
 fn unusable_keys_error(path: &Path, why: impl std::fmt::Display) -> Error {

@@ -20,7 +20,6 @@ use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result};
 use tokio::sync::watch;
 
-use self::file::{KeyFile, KeyFileContent};
 pub use crate::compat::keys::*;
 
 /// Name of the key file, beside the node's certificate.
@@ -31,7 +30,7 @@ const FILE: &str = "manager-keys.json";
 pub struct DataKeys {
     /// Key that encrypts new data.
     pub current: Key,
-    /// Older keys; parts of the store may still be encrypted with them.
+    /// Older keys, newest first; parts of the store may still be encrypted with them.
     pub older: Vec<Key>,
     /// Whether parts of the store may be unencrypted.
     pub unsealed: bool,
@@ -40,6 +39,15 @@ pub struct DataKeys {
 }
 
 impl DataKeys {
+    fn new(current: Key, older: Vec<Key>, unsealed: bool) -> Self {
+        Self {
+            current,
+            older,
+            unsealed,
+            retired: Vec::new(),
+        }
+    }
+
     /// Returns all keys that may be needed to decrypt data.
     pub fn all(&self) -> impl Iterator<Item = &Key> {
         std::iter::once(&self.current)
@@ -58,7 +66,7 @@ impl DataKeys {
 pub struct ManagerKeys {
     path: PathBuf,
     data: ArcSwap<DataKeys>,
-    held: Mutex<KeyState>,
+    state: Mutex<KeyState>,
     node_key: watch::Sender<Option<Key>>,
 }
 
@@ -72,6 +80,13 @@ struct KeyState {
     version: u64,
     /// Level of the state in the store.
     level: u32,
+}
+
+impl KeyState {
+    /// Returns the key to wrap the node's private key with; `None` while managers are not locked.
+    fn wrapping_key(&self) -> Option<&Key> {
+        self.node_keys.first().filter(|_| self.lock.is_some())
+    }
 }
 
 /// A manager's keys as found on disk.
@@ -98,48 +113,29 @@ pub fn key_file_path(certificates: &Path) -> PathBuf {
 impl ManagerKeys {
     /// Loads the key file. `None`: no manager has run here, or only one without encryption.
     pub fn load(path: &Path) -> Result<Option<LoadedKeys>> {
-        Ok(file::read(path)?.map(|found| match found {
-            KeyFile::Open(content) => LoadedKeys::Open(Self::from_content(path, *content, None)),
-            KeyFile::Locked(locked) => LoadedKeys::Locked(LockedKeys {
-                path: path.to_owned(),
-                locked,
-            }),
-        }))
+        file::read(path)
     }
 
     /// Generates new keys and stores them. `unsealed`: the store already exists, written by a
     /// version without encryption.
     pub fn create(path: &Path, unsealed: bool) -> Result<Arc<Self>> {
-        let content = KeyFileContent {
-            current: Key::generate()?,
-            older: Vec::new(),
-            unsealed,
+        let data = DataKeys::new(Key::generate()?, Vec::new(), unsealed);
+        let state = KeyState {
             node_keys: Vec::new(),
+            lock: None,
             version: 0,
             level: 1,
         };
-        file::write(path, &content, None)?;
-        Ok(Self::from_content(path, content, None))
+        file::write(path, &data, &state)?;
+        Ok(Self::new(path, data, state))
     }
 
-    fn from_content(path: &Path, content: KeyFileContent, lock: Option<UnlockKey>) -> Arc<Self> {
-        let wraps = content.node_keys.first().filter(|_| lock.is_some());
-        let node_key = watch::Sender::new(wraps.cloned());
+    fn new(path: &Path, data: DataKeys, state: KeyState) -> Arc<Self> {
         Arc::new(Self {
             path: path.to_owned(),
-            data: ArcSwap::from_pointee(DataKeys {
-                current: content.current,
-                older: content.older,
-                unsealed: content.unsealed,
-                retired: Vec::new(),
-            }),
-            held: Mutex::new(KeyState {
-                node_keys: content.node_keys,
-                lock,
-                version: content.version,
-                level: content.level,
-            }),
-            node_key,
+            data: ArcSwap::from_pointee(data),
+            node_key: watch::Sender::new(state.wrapping_key().cloned()),
+            state: Mutex::new(state),
         })
     }
 
@@ -160,26 +156,25 @@ impl ManagerKeys {
 
     /// Returns the keys that may wrap the node's private key on disk.
     pub fn wrapping_keys_in_use(&self) -> Vec<Key> {
-        self.held.lock().node_keys.clone()
+        self.state.lock().node_keys.clone()
     }
 
     /// Records which key wraps the node's private key, if any, and drops the others.
     pub fn record_wrapping_key(&self, key: Option<&Key>) -> Result<()> {
-        let mut held = self.held.lock();
-        let newest = held.lock.as_ref().and_then(|_| held.node_keys.first());
-        if newest != key || held.node_keys.len() == usize::from(key.is_some()) {
+        let mut state = self.state.lock();
+        if state.wrapping_key() != key || state.node_keys.len() == usize::from(key.is_some()) {
             return Ok(());
         }
-        let mut next = held.clone();
+        let mut next = state.clone();
         next.node_keys = key.cloned().into_iter().collect();
         self.persist(&next, DataKeys::clone(&self.data.load()))?;
-        *held = next;
+        *state = next;
         Ok(())
     }
 
     /// Records that the whole store is encrypted with `newest`, and drops the older keys.
     pub fn finish_rotation(&self, newest: KeyId) -> Result<()> {
-        let held = self.held.lock();
+        let state = self.state.lock();
         let now = self.data.load_full();
         if now.current.id() != newest {
             return Ok(());
@@ -190,20 +185,20 @@ impl ManagerKeys {
             unsealed: false,
             retired: [now.older.clone(), now.retired.clone()].concat(),
         };
-        self.persist(&held, settled)
+        self.persist(&state, settled)
     }
 
     /// Applies the lock setting of the cluster object of this `version`: locked with this key, or
     /// not locked. Returns true if the store must be re-encrypted, because its key was stored
     /// unencrypted until then.
     pub fn apply_unlock_key(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
-        let mut held = self.held.lock();
-        if version < held.version || held.lock.as_ref() == lock {
+        let mut state = self.state.lock();
+        if version < state.version || state.lock.as_ref() == lock {
             return Ok(false);
         }
         let mut data = DataKeys::clone(&self.data.load());
-        let begins = held.lock.is_none() && lock.is_some();
-        let mut next = held.clone();
+        let begins = state.lock.is_none() && lock.is_some();
+        let mut next = state.clone();
         (next.lock, next.version) = (lock.cloned(), version);
         if begins {
             next.node_keys.insert(0, Key::generate()?);
@@ -211,36 +206,27 @@ impl ManagerKeys {
             data.older.insert(0, before);
         }
         self.persist(&next, data)?;
-        *held = next;
-        let wraps = held.node_keys.first().filter(|_| lock.is_some()).cloned();
-        self.node_key.send_replace(wraps);
+        *state = next;
+        self.node_key.send_replace(state.wrapping_key().cloned());
         Ok(begins)
     }
 
     /// Records the level of the state before anything of it is stored. From then on, a version of Skep
     /// that does not know the level is refused the keys.
     pub fn record_schema_level(&self, level: u32) -> Result<()> {
-        let mut held = self.held.lock();
-        if level <= held.level {
+        let mut state = self.state.lock();
+        if level <= state.level {
             return Ok(());
         }
-        let mut next = held.clone();
+        let mut next = state.clone();
         next.level = level;
         self.persist(&next, DataKeys::clone(&self.data.load()))?;
-        *held = next;
+        *state = next;
         Ok(())
     }
 
-    fn persist(&self, held: &KeyState, data: DataKeys) -> Result<()> {
-        let content = KeyFileContent {
-            current: data.current.clone(),
-            older: data.older.clone(),
-            unsealed: data.unsealed,
-            node_keys: held.node_keys.clone(),
-            version: held.version,
-            level: held.level,
-        };
-        file::write(&self.path, &content, held.lock.as_ref())?;
+    fn persist(&self, state: &KeyState, data: DataKeys) -> Result<()> {
+        file::write(&self.path, &data, state)?;
         self.data.store(Arc::new(data));
         Ok(())
     }
@@ -261,9 +247,7 @@ impl LockedKeys {
                  was last up; if that key is lost, run skep swarm leave --force, then join again",
             ));
         }
-        let content = file::decrypt(&self.path, &self.locked, key)?;
-        let lock = Some(key.clone());
-        Ok(ManagerKeys::from_content(&self.path, content, lock))
+        file::decrypt(self, key)
     }
 
     /// Returns the name of the unlock key that decrypts these keys.
