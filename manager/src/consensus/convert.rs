@@ -82,6 +82,12 @@ pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<RaftGro
         .map_err(|error| invalid_data_error(format!("membership: {error}")))
 }
 
+/// Returns the membership of a group with only this member.
+pub(super) fn sole_membership(id: RaftId, member: Member) -> io::Result<RaftGroupMembership> {
+    Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
+        .map_err(io::Error::other)
+}
+
 pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
     RaftEntry {
         log_id: Some(log_id_to_proto(&entry.log_id)),

@@ -147,7 +147,7 @@ impl ConsensusCore {
             .unhealthy_members_reported_by_leader()
             .unwrap_or_else(|| self.assess_health().problems);
         if let Some(problem) = self.own_health_problem() {
-            problems.insert(self.me.raft_id, problem.to_string());
+            problems.insert(self.me.raft_id, problem);
         }
         let group = self.metrics().borrow_watched().membership_config.clone();
         let group = group.membership();
@@ -169,12 +169,13 @@ impl ConsensusCore {
     }
 
     /// Returns the problem that this manager knows of itself.
-    pub(super) fn own_health_problem(&self) -> Option<HealthProblem> {
+    pub(super) fn own_health_problem(&self) -> Option<String> {
         let disk = *self.disk.problem.borrow();
         let has_failed = self.fatal.borrow().is_some();
         let abstains = self.eligibility.is_abstaining();
         disk.or(has_failed.then_some(HealthProblem::StoreFailed))
             .or(abstains.then_some(HealthProblem::LostWrites))
+            .map(|problem| problem.to_string())
     }
 
     /// Assesses all members from this manager's own observations.
@@ -192,7 +193,7 @@ impl ConsensusCore {
         let mut problems = UnhealthyMembers::new();
         for id in members() {
             let reported = match reports.get(&id) {
-                _ if id == me => self.own_health_problem().map(|problem| problem.to_string()),
+                _ if id == me => self.own_health_problem(),
                 Some(report) if !report.problem.is_empty() => Some(report.problem.clone()),
                 _ => None,
             };

@@ -16,6 +16,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::convert::member_to_proto;
 use super::core::{ConsensusCore, consensus_stopped_error};
+use super::health::matched_log_id;
 use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftGroupMembership, RaftId, TypeConfig, Vote};
 use crate::clock::to_nanos;
@@ -279,17 +280,13 @@ impl ConsensusCore {
             loop {
                 {
                     let now = metrics.borrow_watched();
-                    let matched = now.replication.as_ref().and_then(|all| all.get(&id));
-                    match matched {
-                        Some(Some(at))
-                            if replication_lag(now.last_log_index, Some(at)) <= LAG_MAX =>
-                        {
-                            return Ok(());
-                        }
-                        _ if now.replication.is_none() => {
-                            return Err(Error::unavailable("this manager is no longer the leader"));
-                        }
-                        _ => {}
+                    if now.replication.is_none() {
+                        return Err(Error::unavailable("this manager is no longer the leader"));
+                    }
+                    if let Some(at) = matched_log_id(&now, id)
+                        && replication_lag(now.last_log_index, Some(&at)) <= LAG_MAX
+                    {
+                        return Ok(());
                     }
                 }
                 if metrics.changed().await.is_err() {
@@ -450,22 +447,19 @@ pub(super) async fn finish_interrupted_membership_changes(core: Arc<ConsensusCor
 }
 
 fn map_membership_result<T>(result: Result<T, WriteError>) -> Result<()> {
-    match result {
-        Ok(_) => Ok(()),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-            Err(match error {
-                ChangeMembershipError::InProgress(_)
-                | ChangeMembershipError::UncommittedLeaderLog(_) => {
-                    Error::new(Code::OutOfSequence, error.to_string())
-                }
-                other => Error::internal(format!("invalid membership change: {other}")),
-            })
-        }
-        Err(RaftError::APIError(error)) => Err(Error::unavailable(format!(
+    result.map(drop).map_err(|error| match error {
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
+            ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_) => {
+                Error::new(Code::OutOfSequence, error.to_string())
+            }
+            other => Error::internal(format!("invalid membership change: {other}")),
+        },
+        RaftError::APIError(error) => Error::unavailable(format!(
             "the leader changed during the membership change: {error}"
-        ))),
-        Err(RaftError::Fatal(fatal)) => Err(consensus_stopped_error(fatal)),
-    }
+        )),
+        RaftError::Fatal(fatal) => consensus_stopped_error(fatal),
+    })
 }
 
 fn replication_lag(last: Option<u64>, matched: Option<&LogId>) -> u64 {

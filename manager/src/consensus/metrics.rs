@@ -17,7 +17,7 @@ const BOUNDS_US: [u64; 12] = [
 #[derive(Debug, Default)]
 pub(super) struct CommitLatencyHistogram {
     /// Commits per bucket; the last bucket has no upper bound.
-    classes: [AtomicU64; BOUNDS_US.len() + 1],
+    buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
@@ -25,8 +25,8 @@ impl CommitLatencyHistogram {
     /// Records the duration of a commit.
     pub fn record(&self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let class = BOUNDS_US.partition_point(|bound| *bound < us);
-        if let Some(count) = self.classes.get(class) {
+        let bucket = BOUNDS_US.partition_point(|bound| *bound < us);
+        if let Some(count) = self.buckets.get(bucket) {
             count.fetch_add(1, Ordering::Relaxed);
         }
         self.sum_us.fetch_add(us, Ordering::Relaxed);
@@ -35,11 +35,11 @@ impl CommitLatencyHistogram {
     fn snapshot(&self) -> CommitDurations {
         let mut count = 0;
         let mut up_to = Vec::with_capacity(BOUNDS_US.len());
-        for (class, bound) in self.classes.iter().zip(BOUNDS_US) {
-            count += class.load(Ordering::Relaxed);
+        for (bucket, bound) in self.buckets.iter().zip(BOUNDS_US) {
+            count += bucket.load(Ordering::Relaxed);
             up_to.push((Duration::from_micros(bound), count));
         }
-        let longer = self.classes.last().map_or(0, |c| c.load(Ordering::Relaxed));
+        let longer = self.buckets.last().map_or(0, |c| c.load(Ordering::Relaxed));
         CommitDurations {
             up_to,
             count: count + longer,

@@ -95,9 +95,8 @@ impl ConsensusCore {
             }
         }
         let is_member = |id: &RaftId| group.get_node(id).is_some();
-        let own_problem = self.own_health_problem().map(|problem| problem.to_string());
         let mut new = RaftReport {
-            problem: own_problem.unwrap_or_default(),
+            problem: self.own_health_problem().unwrap_or_default(),
             linked: members().filter(|id| self.evidence.is_up(*id)).collect(),
             acknowledged: self.eligibility.acknowledged_log_ids(is_member),
             ..RaftReport::default()
@@ -158,7 +157,7 @@ impl ConsensusCore {
     /// Returns this manager's own problem after a test write.
     pub(super) async fn probe_local_disk(&self) -> Option<String> {
         self.disk.probe().await;
-        self.own_health_problem().map(|problem| problem.to_string())
+        self.own_health_problem()
     }
 
     async fn probe_member_disk(&self, id: RaftId, member: &Member) -> Option<String> {
@@ -168,8 +167,7 @@ impl ConsensusCore {
         let mut client = self.peers.control_client(id, &member.addr);
         let answer = client.probe(RaftProbeRequest { to: id });
         match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
-            Ok(Ok(answer)) if answer.get_ref().problem.is_empty() => None,
-            Ok(Ok(answer)) => Some(answer.into_inner().problem),
+            Ok(Ok(answer)) => Some(answer.into_inner().problem).filter(|text| !text.is_empty()),
             // An older version answers, and only the leader's view tells more about it.
             Ok(Err(status)) if status.code() == Code::Unimplemented => None,
             Ok(Err(_)) => Some(HealthProblem::Unreachable.to_string()),

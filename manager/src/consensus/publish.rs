@@ -24,11 +24,11 @@ type ServerMetrics = RaftServerMetrics<TypeConfig>;
 /// timer.
 pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: RaftTimeouts) {
     let mut server = core.raft.server_metrics();
-    let mut figures = core.metrics();
+    let mut metrics = core.metrics();
     let mut reached = core.published.reached.subscribe();
     let mut seen = core.evidence.watch();
     let mut elected = Vote::new(0, 0);
-    let unheard_max = 2 * timers.election_max;
+    let lease = 2 * timers.election_max;
     loop {
         let now = server.borrow_watched().clone();
         if now.vote.committed && now.vote != elected {
@@ -36,27 +36,27 @@ pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: RaftTim
             core.evidence.record_alive(elected.leader_id.node_id);
         }
         publish_members(&core, &now);
-        let heard_for = publish_leadership(&core, &now, unheard_max);
+        let lease_left = publish_leadership(&core, &now, lease);
         // The log since the last snapshot may have few entries but many bytes.
         if core.place.take_snapshot_trigger() {
             let _ = core.raft.trigger().snapshot().await;
         }
-        if let Err(fatal) = &figures.borrow_watched().running_state {
+        if let Err(fatal) = &metrics.borrow_watched().running_state {
             publish_fatal_error(&core, fatal);
         }
-        let unheard = heard_for.is_zero();
-        let pause = if unheard { unheard_max } else { heard_for };
+        let lease_expired = lease_left.is_zero();
+        let pause = if lease_expired { lease } else { lease_left };
         tokio::select! {
             changed = server.changed() => if changed.is_err() { break },
             changed = reached.changed() => if changed.is_err() { break },
             changed = seen.changed() => if changed.is_err() { break },
-            changed = figures.changed(), if unheard => if changed.is_err() { break },
+            changed = metrics.changed(), if lease_expired => if changed.is_err() { break },
             // Polls, because Raft reports no event when a leader's followers stop answering.
             () = tokio::time::sleep(pause) => {}
             () = core.stop.cancelled() => break,
         }
     }
-    match &figures.borrow_watched().running_state {
+    match &metrics.borrow_watched().running_state {
         Err(fatal) => publish_fatal_error(&core, fatal),
         // Raft has ended without a word.
         Ok(()) if !core.stop.is_cancelled() => publish_fatal_error(&core, &Fatal::Panicked),
@@ -67,26 +67,18 @@ pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: RaftTim
 
 /// Returns how long this manager may still claim to lead if no majority answers, because a new
 /// leader may have been elected without its knowledge.
-fn remaining_lease(
-    core: &ConsensusCore,
-    server: &ServerMetrics,
-    unheard_max: Duration,
-) -> Duration {
+fn remaining_lease(core: &ConsensusCore, server: &ServerMetrics, lease: Duration) -> Duration {
     if server.state != ServerState::Leader || server.membership_config.voter_ids().count() <= 1 {
-        return unheard_max;
+        return lease;
     }
     match core.metrics().borrow_watched().last_quorum_acked {
-        Some(at) => unheard_max.saturating_sub(at.elapsed()),
-        None => unheard_max,
+        Some(at) => lease.saturating_sub(at.elapsed()),
+        None => lease,
     }
 }
 
 /// Publishes the leadership. Returns how long the result stays valid if nothing changes.
-fn publish_leadership(
-    core: &ConsensusCore,
-    server: &ServerMetrics,
-    unheard_max: Duration,
-) -> Duration {
+fn publish_leadership(core: &ConsensusCore, server: &ServerMetrics, lease: Duration) -> Duration {
     let me = core.me.raft_id;
     let running = core.metrics().borrow_watched().running_state.is_ok();
     let leads = running && server.state == ServerState::Leader;
@@ -107,8 +99,8 @@ fn publish_leadership(
     let term = server.vote.leader_id;
     let reached = *core.published.reached.borrow();
     let caught_up = term.node_id == me && reached.is_some_and(|id| id.leader_id == term);
-    let heard_for = remaining_lease(core, server, unheard_max);
-    let is_self = leads && caught_up && !heard_for.is_zero() && leader.is_some();
+    let lease_left = remaining_lease(core, server, lease);
+    let is_self = leads && caught_up && !lease_left.is_zero() && leader.is_some();
     let new = Leadership {
         term: term.term,
         is_self,
@@ -128,7 +120,7 @@ fn publish_leadership(
         }
         differs
     });
-    heard_for
+    lease_left
 }
 
 fn publish_members(core: &ConsensusCore, server: &ServerMetrics) {

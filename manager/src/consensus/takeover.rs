@@ -80,16 +80,15 @@ async fn replace_dead_leader(
         return true;
     };
     let (me, leader) = (core.me.raft_id, vote.leader_id.node_id);
-    let is_eligible = group.voter_ids().any(|id| id == me) && core.eligibility.may_campaign();
+    let is_voter = |id: RaftId| group.voter_ids().any(|voter| voter == id);
+    let is_eligible = is_voter(me) && core.eligibility.may_campaign();
     if current != vote || !is_eligible {
         return true;
     }
     let started = Instant::now();
-    let is_other_voter =
-        |id: RaftId| id != me && id != leader && group.voter_ids().any(|v| v == id);
     let mut asked: FuturesUnordered<_> = group
         .nodes()
-        .filter(|(id, _)| is_other_voter(**id))
+        .filter(|(id, _)| **id != me && **id != leader && is_voter(**id))
         .map(|(id, member)| ask_voter_if_leader_dead(core, *id, member, leader))
         .collect();
     let is_majority =
@@ -98,11 +97,11 @@ async fn replace_dead_leader(
     let mut campaigns = false;
     let mut until = started + ASK_TIMEOUT;
     while let Ok(Some(answer)) = tokio::time::timeout_at(until.into(), asked.next()).await {
-        let Some((standing, their_vote)) = answer else {
+        let Some((rank, their_vote)) = answer else {
             continue;
         };
         campaigns |= their_vote > vote;
-        agreeing.push(standing);
+        agreeing.push(rank);
         if is_majority(&agreeing) {
             until = until.min(Instant::now() + STRAGGLERS);
         }

@@ -44,10 +44,10 @@ type RpcError = RPCError<TypeConfig>;
 /// Factory for the clients that Raft asks for.
 #[derive(Clone)]
 pub(in crate::consensus) struct PeerClientFactory {
-    pub(in crate::consensus) peers: Arc<PeerConnections>,
-    pub(in crate::consensus) evidence: Arc<PeerFailureDetector>,
-    pub(in crate::consensus) eligibility: Arc<VotingEligibility>,
-    pub(in crate::consensus) published: Arc<PublishedState>,
+    pub peers: Arc<PeerConnections>,
+    pub evidence: Arc<PeerFailureDetector>,
+    pub eligibility: Arc<VotingEligibility>,
+    pub published: Arc<PublishedState>,
 }
 
 /// Client for one manager.
@@ -307,10 +307,12 @@ fn snapshot_chunks(
     file: SnapshotFile,
 ) -> impl Stream<Item = SnapshotChunk> + Send + 'static {
     let length = file.length();
-    futures_util::stream::unfold(Some(0u64), move |offset| {
+    futures_util::stream::unfold(0u64, move |offset| {
         let file = file.clone();
         async move {
-            let offset = offset.filter(|offset| *offset < length)?;
+            if offset >= length {
+                return None;
+            }
             let read = host::spawn_blocking(move || file.read_chunk(offset, CHUNK_BYTES)).await;
             // An error ends the stream; the receiver notices that it got less than announced.
             let data = read
@@ -324,7 +326,7 @@ fn snapshot_chunks(
                 vote: (offset == 0).then(|| vote_to_proto(&vote)),
                 total_bytes: length,
             };
-            Some((chunk, Some(next)))
+            Some((chunk, next))
         }
     })
 }

@@ -48,14 +48,12 @@ pub(in crate::consensus) async fn maintain_peer_links(core: Arc<ConsensusCore>) 
             }
             let stop = stop.child_token();
             kept.insert(id, (member.clone(), stop.clone()));
-            let keeper = PeerLinkMonitor {
+            let monitor = PeerLinkMonitor {
                 core: core.clone(),
                 id,
                 addr: member.addr,
             };
-            tasks.spawn(async move {
-                stop.run_until_cancelled(keeper.run()).await;
-            });
+            tasks.spawn(stop.run_until_cancelled_owned(monitor.run()));
         }
         tokio::select! {
             changed = members.changed() => if changed.is_err() { break },
@@ -91,7 +89,7 @@ impl PeerLinkMonitor {
     }
 
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
-    async fn read_until_closed(&self, is_news: bool) -> bool {
+    async fn read_until_closed(&self, should_warn: bool) -> bool {
         let mut client = self.core.peers.control_client(self.id, &self.addr);
         let hello = stream::iter([self.core.build_peer_heartbeat()]).chain(stream::pending());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
@@ -117,7 +115,7 @@ impl PeerLinkMonitor {
                 let other = first.map(|beat| beat.raft_id);
                 let (addr, expected) = (&self.addr, self.id);
                 let text = "a different manager is listening at this address";
-                if is_news {
+                if should_warn {
                     tracing::warn!(addr, ?other, expected, "{text}");
                 } else {
                     tracing::debug!(addr, ?other, expected, "{text}");

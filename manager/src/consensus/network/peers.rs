@@ -41,7 +41,7 @@ pub(in crate::consensus) struct PeerConnections {
 }
 
 impl PeerConnections {
-    pub(in crate::consensus) fn new(credentials: Credentials, runtime: Handle) -> Self {
+    pub fn new(credentials: Credentials, runtime: Handle) -> Self {
         Self {
             credentials,
             runtime,
@@ -51,19 +51,14 @@ impl PeerConnections {
     }
 
     /// Records the members' addresses, which [`Self::client`] dials from now on.
-    pub(in crate::consensus) fn update_addresses(&self, members: &BTreeMap<RaftId, Member>) {
+    pub fn update_addresses(&self, members: &BTreeMap<RaftId, Member>) {
         let addrs = members.iter().map(|(id, node)| (*id, node.addr.clone()));
         *self.addrs.lock() = addrs.collect();
     }
 
     /// Returns a client for a manager. It dials on the first call, and again on the next call after a
     /// lost connection. `addr` is used if the manager is no member of the group yet.
-    pub(in crate::consensus) fn client(
-        &self,
-        id: RaftId,
-        addr: &str,
-        class: TrafficClass,
-    ) -> RaftClient<Channel> {
+    pub fn client(&self, id: RaftId, addr: &str, class: TrafficClass) -> RaftClient<Channel> {
         let certificate = self.credentials.cert_pem();
         let addrs = self.addrs.lock();
         let addr = addrs.get(&id).map_or(addr, String::as_str);
@@ -85,20 +80,12 @@ impl PeerConnections {
     }
 
     /// Returns the [`Self::client`] for control traffic.
-    pub(in crate::consensus) fn control_client(
-        &self,
-        id: RaftId,
-        addr: &str,
-    ) -> RaftClient<Channel> {
+    pub fn control_client(&self, id: RaftId, addr: &str) -> RaftClient<Channel> {
         self.client(id, addr, TrafficClass::Control)
     }
 
     /// Returns a client on a separate, uncached connection.
-    pub(in crate::consensus) fn dial(
-        &self,
-        class: TrafficClass,
-        addr: &str,
-    ) -> RaftClient<Channel> {
+    pub fn dial(&self, class: TrafficClass, addr: &str) -> RaftClient<Channel> {
         // The connection's Tokio tasks must run on consensus' own threads, whoever calls this.
         let _inside = self.runtime.enter();
         let keepalive_interval = match class {
@@ -120,7 +107,7 @@ impl PeerConnections {
     }
 
     /// Closes the connections to a removed manager.
-    pub(in crate::consensus) fn forget_peer(&self, id: RaftId) {
+    pub fn forget_peer(&self, id: RaftId) {
         self.connections.lock().retain(|(known, _), _| *known != id);
     }
 }

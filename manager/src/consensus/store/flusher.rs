@@ -29,13 +29,10 @@ impl Flusher {
 
     /// Calls back once everything written so far is on disk, in the order of these calls.
     pub async fn notify_when_flushed(&self, callback: IOFlushed<TypeConfig>) -> io::Result<()> {
-        match self.0.send(callback).await {
-            Ok(()) => Ok(()),
-            Err(refused) => {
-                refused.0.io_completed(Err(store_closed_error()));
-                Err(store_closed_error())
-            }
-        }
+        self.0.send(callback).await.map_err(|refused| {
+            refused.0.io_completed(Err(store_closed_error()));
+            store_closed_error()
+        })
     }
 
     /// Waits until everything written so far is on disk.

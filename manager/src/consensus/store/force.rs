@@ -1,16 +1,16 @@
 //! Recovery from a lost quorum: makes the surviving manager the only member of its Raft group.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, Membership};
 
 use super::log::put_entry;
 use super::meta::put_vote;
 use super::{Batch, Store};
 use crate::clock::now_ns;
+use crate::consensus::convert::sole_membership;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
 use crate::identity::next_unused_raft_term;
 
@@ -28,21 +28,19 @@ impl Store {
         reported: u64,
     ) -> io::Result<()> {
         let (last, vote) = (self.last_log_id()?, self.vote()?);
-        if last.is_none() {
+        let Some(last) = last else {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "no swarm state found on this disk: start without --force-new-cluster",
             ));
-        }
-        let own = last
-            .map_or(0, |id| id.leader_id.term)
-            .max(vote.map_or(0, |vote| vote.leader_id.term));
+        };
+        let voted = vote.map_or(0, |vote| vote.leader_id.term);
+        let own = last.leader_id.term.max(voted);
         // Workers that have not called yet may know a newer term too.
         let known = reported.clamp(own, own.saturating_add(REPORTED_LEAD_MAX));
         let term = next_unused_raft_term(known, now_ns());
-        let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
-            .map_err(io::Error::other)?;
-        let at = LogId::new(LeaderId::new(term, me), last.map_or(0, |id| id.index + 1));
+        let group = sole_membership(me, member)?;
+        let at = LogId::new(LeaderId::new(term, me), last.index + 1);
         let mut batch = Batch::default();
         put_entry(&mut batch, &Entry::new(at, EntryPayload::Membership(group)));
         put_vote(&mut batch, &Vote::new(term, me));

@@ -1,6 +1,7 @@
 //! Opens a store, with clear errors when that fails.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,20 +60,23 @@ pub fn open(
     force: bool,
 ) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
-    store.reencrypt_all(&|| false).map_err(|error| {
-        unusable_store_error(dir, "re-encryption with the newest key failed", &error)
-    })?;
+    let unusable = |what: &str, error: io::Error| unusable_store_error(dir, what, &error);
+    // An error with its own remedy is passed on, because data of a newer version must not be given up.
+    let unreadable = |what: &str, error: io::Error| {
+        let own = error.downcast::<Error>();
+        own.unwrap_or_else(|error| unusable(what, error))
+    };
+    store
+        .reencrypt_all(&|| false)
+        .map_err(|error| unusable("re-encryption with the newest key failed", error))?;
     let snapshot = snapshot::find_latest(store.location())
-        .map_err(|error| unreadable_store_error(dir, "the Raft snapshots cannot be read", error))?;
+        .map_err(|error| unreadable("the Raft snapshots cannot be read", error))?;
     store
         .check_log_has_no_gaps()
-        .map_err(|error| unusable_store_error(dir, "the Raft log cannot be read", &error))?;
+        .map_err(|error| unusable("the Raft log cannot be read", error))?;
     let snapshot = store.recover(snapshot).map_err(|error| {
-        unreadable_store_error(
-            dir,
-            "the stored state cannot be reconciled with the Raft log",
-            error,
-        )
+        let what = "the stored state cannot be reconciled with the Raft log";
+        unreadable(what, error)
     })?;
     let lost_writes =
         watermark::has_lost_writes(dir).map_err(|error| unwritable_store_error(dir, &error))?;
@@ -80,7 +84,7 @@ pub fn open(
         require_other_voters(&store)?;
     }
     let machine = StateMachine::load(store.clone(), published, snapshot)
-        .map_err(|error| unusable_store_error(dir, "the stored state cannot be read", &error))?;
+        .map_err(|error| unusable("the stored state cannot be read", error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))
     })?;
@@ -94,7 +98,7 @@ pub fn open(
 
 pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> Result<Store> {
     FORMAT.open(dir)?;
-    let unwritable = |error: std::io::Error| unwritable_store_error(dir, &error);
+    let unwritable = |error: io::Error| unwritable_store_error(dir, &error);
     fs::create_dir_all(dir.join("snapshots")).map_err(unwritable)?;
     let path = dir.join("db");
     let refused = |error: rocksdb::Error| database_open_error(dir, &path, &error);
@@ -150,7 +154,7 @@ fn require_other_voters(store: &Store) -> Result<()> {
     ))
 }
 
-fn unwritable_store_error(dir: &Path, error: &std::io::Error) -> Error {
+fn unwritable_store_error(dir: &Path, error: &io::Error) -> Error {
     Error::precondition(format!("cannot use {}: {error}", dir.display()))
         .hint("the directory must exist on a writable disk and belong to the daemon's user")
 }
@@ -175,14 +179,6 @@ fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error
     Error::precondition(format!("cannot open {}: {error}", path.display())).hint(
         "the directory must be on a writable disk with free space and belong to the daemon's user",
     )
-}
-
-/// Returns an error about data that cannot be read. One with its own remedy is passed on, because data
-/// of a newer version must not be given up.
-fn unreadable_store_error(dir: &Path, what: &str, error: std::io::Error) -> Error {
-    error
-        .downcast::<Error>()
-        .unwrap_or_else(|error| unusable_store_error(dir, what, &error))
 }
 
 fn unusable_store_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {

@@ -1,10 +1,8 @@
 //! Creates a store from a given state without a log, as if the only manager of a Raft group had
 //! installed a snapshot.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use openraft::Membership;
 use openraft::vote::RaftLeaderId;
 use skep_core::state::World;
 use skep_proto::{Error, Result};
@@ -14,6 +12,7 @@ use super::open::open_database;
 use super::state::put_full_state;
 use super::{Batch, Store, snapshot};
 use crate::consensus::Config;
+use crate::consensus::convert::sole_membership;
 use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroupMembership, Vote};
 
 /// Creates the store in `config.dir`, which holds none, and closes it. Its log begins after `term`.
@@ -28,11 +27,10 @@ pub fn create_store(config: &Config, term: u64, world: &World) -> Result<()> {
 }
 
 fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World) -> io::Result<()> {
-    let (me, member) = (config.raft_id, config.to_member());
+    let me = config.raft_id;
     store.load_or_init_raft_id(me)?;
     let at = LogId::new(LeaderId::new(term, me), 1);
-    let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
-        .map_err(io::Error::other)?;
+    let group = sole_membership(me, config.to_member())?;
     let meta = SnapshotMeta {
         last_log_id: Some(at),
         last_membership: StoredGroupMembership::new(Some(at), group),

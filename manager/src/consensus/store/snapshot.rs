@@ -99,9 +99,11 @@ impl SnapshotFile {
         self.length()
             .checked_sub(SHA256_OUTPUT_LEN as u64)
             .filter(|body| *body > MARK.len() as u64)
-            .ok_or_else(|| {
-                invalid_data_error(format!("snapshot {} is truncated", self.path.display()))
-            })
+            .ok_or_else(|| self.truncated_error())
+    }
+
+    fn truncated_error(&self) -> io::Error {
+        invalid_data_error(format!("snapshot {} is truncated", self.path.display()))
     }
 
     fn section_reader(&self, from: u64, until: u64) -> BufReader<SectionReader> {
@@ -137,9 +139,7 @@ impl SnapshotFile {
     fn read_header(&self) -> io::Result<(SnapshotMeta, BufReader<SectionReader>)> {
         self.check_magic()?;
         let mut reader = self.section_reader(MARK.len() as u64, self.body_len()?);
-        let header = read_delimited(&mut reader)?.ok_or_else(|| {
-            invalid_data_error(format!("snapshot {} is truncated", self.path.display()))
-        })?;
+        let header = read_delimited(&mut reader)?.ok_or_else(|| self.truncated_error())?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
             .map_err(|error| invalid_data_error(format!("snapshot header: {error}")))?;
         Ok((snapshot_meta_from_proto(header)?, reader))
