@@ -66,13 +66,8 @@ impl ResolvedImage {
         if !self.pinned.is_empty() {
             return self.pinned == before.image;
         }
-        let other_ids = self.other_ids.iter();
-        let ids: Vec<&str> = other_ids
-            .chain([&self.image_id])
-            .map(String::as_str)
-            .filter(|id| !id.is_empty())
-            .collect();
-        ids.contains(&digest(&before.image).unwrap_or(&before.image_id))
+        let id = digest(&before.image).unwrap_or(&before.image_id);
+        !id.is_empty() && (self.image_id == id || self.other_ids.iter().any(|other| other == id))
     }
 
     /// Pins a task to the resolved image and its platforms. If the task ran the

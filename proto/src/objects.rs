@@ -254,7 +254,7 @@ pub trait SecretOrConfig: Identified {
     }
 }
 
-macro_rules! filed {
+macro_rules! secret_or_config {
     ($($type:ident),+) => {$(
         impl SecretOrConfig for $type {
             fn file(&self) -> &FileSpec {
@@ -270,7 +270,7 @@ macro_rules! filed {
     )+};
 }
 
-filed!(Secret, Config);
+secret_or_config!(Secret, Config);
 
 impl ServiceSpec {
     /// Whether this is a global service or a global job: one task per node instead of a number of

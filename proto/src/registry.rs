@@ -58,10 +58,8 @@ pub async fn credentials_for_image(path: &Path, image: &str) -> Result<Option<St
 /// Returns the key of the image's registry in the Docker client's configuration.
 pub fn registry_key(image: &str) -> String {
     match image.split_once('/') {
-        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => match host {
-            "docker.io" | "index.docker.io" => DOCKER_HUB.to_owned(),
-            host => host.to_owned(),
-        },
+        Some(("docker.io" | "index.docker.io", _)) => DOCKER_HUB.to_owned(),
+        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => host.to_owned(),
         _ => DOCKER_HUB.to_owned(),
     }
 }
@@ -159,11 +157,11 @@ async fn run_credential_helper(helper: &str, registry: &str) -> Result<Option<Re
         .map_err(|_| failed(format!("no response within {HELPER_TIMEOUT:?}")))?
         .map_err(|e| failed(e.to_string()))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        return if said.contains("credentials not found") {
+        let message = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        return if message.contains("credentials not found") {
             Ok(None)
         } else {
-            Err(failed(said))
+            Err(failed(message))
         };
     }
     let secret: HelperResponse = serde_json::from_slice(&output.stdout)

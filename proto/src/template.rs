@@ -22,22 +22,21 @@ pub const EXPANDED_BYTES_MAX: usize = 4 << 20;
 /// Maximum length of an expanded field of a spec, bytes.
 const FIELD_BYTES_MAX: usize = 256 << 10;
 /// Maximum loop iterations of one template, all loops together.
-const ROUNDS_MAX: usize = 100_000;
+const ITERATIONS_MAX: usize = 100_000;
 /// Maximum loop iterations during validation, and maximum length of a function's result there,
 /// bytes. Lower, because other requests to the leader wait for it.
-const CHECKED_ROUNDS_MAX: usize = 10_000;
+const CHECKED_ITERATIONS_MAX: usize = 10_000;
 const CHECKED_RESULT_BYTES_MAX: usize = 8 << 10;
 /// Maximum time of a validation or an expansion: the other limits do not count what a loop does in each
-/// round. Templates take less than a thousandth of it.
+/// iteration. Templates take less than a thousandth of it.
 const TIME_MAX: Duration = Duration::from_secs(2);
 /// Limits of a template of a name, bytes and loop iterations. They bound the work without a clock.
 const NAME_TEMPLATE_BYTES_MAX: usize = 4 << 10;
 const NAME_BYTES_MAX: usize = 1 << 10;
-const NAME_ROUNDS_MAX: usize = 100;
+const NAME_ITERATIONS_MAX: usize = 100;
 
-/// Functions for secrets' and configs' contents, in addition to Go's own.
+/// Functions that only secrets' and configs' contents may call.
 const FILE_FUNCTIONS: &[(&str, Func)] = &[
-    ("join", join_func),
     ("secret", secret_func),
     ("config", config_func),
     ("env", env_func),
@@ -108,17 +107,17 @@ pub fn has_placeholder(text: &str) -> bool {
 }
 
 /// Expands the Go template in a field of a spec.
-pub fn expand(text: &str, facts: &TemplateContext) -> Result<String, TemplateError> {
+pub fn expand(text: &str, context: &TemplateContext) -> Result<String, TemplateError> {
     if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
     let limits = expansion_limits(FIELD_BYTES_MAX);
-    render_strict(text, facts, &[("join", join_func)], limits)
+    render_strict(text, context, &[], limits)
 }
 
 /// Expands the Go template of a name. Managers do this for each task that they place, and have to get
 /// the same result every time.
-pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, TemplateError> {
+pub fn expand_name(text: &str, context: &TemplateContext) -> Result<String, TemplateError> {
     if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
@@ -127,30 +126,30 @@ pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, Templa
         return Err(TemplateError::new(1, 1, message));
     }
     let mut limits = expansion_limits(NAME_BYTES_MAX);
-    limits.total_iterations = Some(NAME_ROUNDS_MAX);
+    limits.total_iterations = Some(NAME_ITERATIONS_MAX);
     limits.deadline = None;
-    render_strict(text, facts, &[("join", join_func)], limits)
+    render_strict(text, context, &[], limits)
 }
 
 /// Expands the Go template in a secret's or a config's content.
 pub fn expand_file(
     data: &[u8],
-    facts: &TemplateContext,
+    context: &TemplateContext,
     contents: Rc<dyn ContentSource>,
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let reading = ContentLookupGuard::begin(contents);
     let limits = expansion_limits(EXPANDED_BYTES_MAX);
-    match render_strict(text, facts, FILE_FUNCTIONS, limits) {
+    match render_strict(text, context, FILE_FUNCTIONS, limits) {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
-        Err(fault) if reading.has_read_secret() => Err(TemplateError {
+        Err(error) if reading.has_read_secret() => Err(TemplateError {
             message:
                 "cannot expand the template (the reason is hidden because it may contain a secret)"
                     .to_owned(),
-            ..fault
+            ..error
         }),
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     }
 }
 
@@ -160,7 +159,7 @@ pub fn validate_field(text: &str) -> Result<(), TemplateError> {
     if !has_placeholder(text) {
         return Ok(());
     }
-    validate(text, &[("join", join_func)], FIELD_BYTES_MAX)
+    validate(text, &[], FIELD_BYTES_MAX)
 }
 
 /// Validates the template of a secret's or a config's content. Labels, targets and variables are
@@ -172,7 +171,7 @@ pub fn validate_file(data: &[u8]) -> Result<(), TemplateError> {
 }
 
 thread_local! {
-    /// End of the time for the validations during an [`TimeBudget`].
+    /// End of the time for the validations during a [`TimeBudget`].
     static ALLOWED_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -199,15 +198,15 @@ fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<
     let now = Instant::now();
     let until = ALLOWED_UNTIL.get().unwrap_or(now + TIME_MAX);
     let mut limits = expansion_limits(bytes_max);
-    limits.total_iterations = Some(CHECKED_ROUNDS_MAX);
+    limits.total_iterations = Some(CHECKED_ITERATIONS_MAX);
     limits.function_output = Some(CHECKED_RESULT_BYTES_MAX);
     limits.deadline = Some(until.saturating_duration_since(now));
-    let filled = render(text, &TemplateContext::sample(), functions, limits);
-    filled.map(drop).map_err(|mut fault| {
+    let expanded = render(text, &TemplateContext::sample(), functions, limits);
+    expanded.map(drop).map_err(|mut error| {
         if Instant::now() >= until {
-            "template expansion timed out".clone_into(&mut fault.message);
+            "template expansion timed out".clone_into(&mut error.message);
         }
-        fault
+        error
     })
 }
 
@@ -275,20 +274,21 @@ fn expansion_limits(bytes_max: usize) -> Limits {
     let mut limits = Limits::default();
     limits.output_bytes = Some(bytes_max);
     limits.function_output = Some(bytes_max);
-    limits.total_iterations = Some(ROUNDS_MAX);
+    limits.total_iterations = Some(ITERATIONS_MAX);
     limits.deadline = Some(TIME_MAX);
     limits
 }
 
 fn render(
     text: &str,
-    facts: &TemplateContext,
+    context: &TemplateContext,
     functions: &[(&str, Func)],
     limits: Limits,
 ) -> Result<String, TemplateError> {
     let text = preprocess(text)?;
     let mut template = Template::with_limits(limits);
     template.add_func("index", index_func);
+    template.add_func("join", join_func);
     for (name, function) in functions {
         template.add_func(name, *function);
     }
@@ -296,7 +296,7 @@ fn render(
         ParseError::WithContext(at, message) => TemplateError::new(at.line, at.col, message),
         other => TemplateError::new(1, 1, other.to_string()),
     })?;
-    let rendered = template.render(&Context::from(facts.to_value()));
+    let rendered = template.render(&Context::from(context.to_value()));
     rendered.map_err(|error| match error.as_structured() {
         Some(at) => TemplateError::new(at.context.line, at.context.col, &at.message),
         None => TemplateError::new(1, 1, error.to_string()),
@@ -306,18 +306,18 @@ fn render(
 /// Expands a template; fails if it reads a missing label as a field.
 fn render_strict(
     text: &str,
-    facts: &TemplateContext,
+    context: &TemplateContext,
     functions: &[(&str, Func)],
     limits: Limits,
 ) -> Result<String, TemplateError> {
-    let filled = render(text, facts, functions, limits)?;
+    let expanded = render(text, context, functions, limits)?;
     // Implements Go's option `missingkey=error` for labels.
-    if filled.contains(NO_VALUE) && !text.contains(NO_VALUE) {
+    if expanded.contains(NO_VALUE) && !text.contains(NO_VALUE) {
         let message = "the template reads a label that the service does not have; use `index \
                        .Service.Labels \"KEY\"` to get an empty string instead";
         return Err(TemplateError::new(1, 1, message));
     }
-    Ok(filled)
+    Ok(expanded)
 }
 
 const NO_VALUE: &str = "<no value>";

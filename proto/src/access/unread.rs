@@ -189,7 +189,7 @@ impl MethodMemoryBudget {
                 "has too many concurrent writes or unread responses: this change was not applied";
             return self.error_response(Code::Unavailable, why);
         };
-        let response = BufferedResponse::collect(call_service(&mut service, request).await).await;
+        let response = call_buffered(&mut service, request).await;
         let needed = permit.split(response.size_bytes());
         self.attach_permit(response, needed.unwrap_or(permit))
     }
@@ -204,8 +204,7 @@ impl MethodMemoryBudget {
         let mut waited: Option<OwnedSemaphorePermit> = None;
         loop {
             let request = Request::from_parts(head.clone(), body);
-            let response =
-                BufferedResponse::collect(call_service(&mut service, request).await).await;
+            let response = call_buffered(&mut service, request).await;
             let bytes = response.size_bytes();
             let budget = if bytes > self.limits.short_bytes_max {
                 &self.long
@@ -222,19 +221,17 @@ impl MethodMemoryBudget {
             }
             // Nothing is kept while the call waits.
             drop(response);
-            let again = copy.replay_body();
-            if again.is_some() {
-                // A little more, because the response may grow before the call is repeated.
-                waited = budget.acquire(bytes + bytes / 8, deadline).await;
-            }
-            body = match again {
-                Some(again) if waited.is_some() => again,
-                _ => {
-                    let why = "has too many unread responses";
-                    return self.error_response(Code::Exhausted, why);
-                }
+            let Some(again) = copy.replay_body() else {
+                break;
             };
+            // A little more, because the response may grow before the call is repeated.
+            waited = budget.acquire(bytes + bytes / 8, deadline).await;
+            if waited.is_none() {
+                break;
+            }
+            body = again;
         }
+        self.error_response(Code::Exhausted, "has too many unread responses")
     }
 
     /// Returns the response, which holds the permits until its data is sent.
@@ -260,13 +257,14 @@ impl MethodMemoryBudget {
     }
 }
 
-async fn call_service<S>(service: &mut S, request: Request<Body>) -> Response<Body>
+/// Calls the service, and reads its response to the end.
+async fn call_buffered<S>(service: &mut S, request: Request<Body>) -> BufferedResponse
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
     let Ok(()) = poll_fn(|context| service.poll_ready(context)).await;
     let Ok(response) = service.call(request).await;
-    response
+    BufferedResponse::collect(response).await
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Makes templates safe for the parser of the template engine. It needs stack for each nested
-//! parenthesis and each `else if`, and an overflow ends the process. It reads the numbers of characters,
-//! as in `"\x41"`, wrongly, and incomplete ones without end.
+//! parenthesis and each `else if`, and an overflow ends the process. It misreads numeric escapes, such
+//! as `"\x41"`, and never finishes on incomplete ones.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,17 +12,17 @@ const PARENTHESES_MAX: usize = 32;
 /// Maximum number of `else if` in the blocks around one place.
 const ELSE_IFS_MAX: usize = 100;
 
-/// Returns the template with characters in place of their numbers; fails if the template is nested too deeply.
+/// Returns the template with its numeric escapes resolved; fails if the template is nested too deeply.
 pub fn preprocess(text: &str) -> Result<Cow<'_, str>, TemplateError> {
     let wrong = |at, message| error_at_offset(text.as_bytes(), at, message);
     let quoted = scan_actions(text).map_err(|at| wrong(at, "the template is nested too deeply"))?;
     if quoted.is_empty() {
         return Ok(Cow::Borrowed(text));
     }
-    let (mut spelled, mut done) = (String::new(), 0);
+    let (mut unescaped, mut done) = (String::new(), 0);
     for range in quoted {
         let before = text.get(done..range.start).unwrap_or_default();
-        spelled.push_str(before);
+        unescaped.push_str(before);
         done = range.end;
         let inner = text.get(range.clone()).unwrap_or_default();
         let characters = if before.ends_with('`') {
@@ -30,16 +30,16 @@ pub fn preprocess(text: &str) -> Result<Cow<'_, str>, TemplateError> {
         } else {
             unescape_numeric(inner)
         };
-        spelled.push_str(&characters.ok_or_else(|| {
+        unescaped.push_str(&characters.ok_or_else(|| {
             let message = "invalid numeric escape; use the character itself";
             wrong(range.start, message)
         })?);
     }
-    spelled.push_str(text.get(done..).unwrap_or_default());
-    Ok(Cow::Owned(spelled))
+    unescaped.push_str(text.get(done..).unwrap_or_default());
+    Ok(Cow::Owned(unescaped))
 }
 
-/// Returns where quoted texts with numbers of characters are; fails with the place where the template is
+/// Returns where string literals with numeric escapes are; fails with the place where the template is
 /// nested too deeply.
 fn scan_actions(text: &str) -> Result<Vec<Range<usize>>, usize> {
     let (mut rest, mut quoted) = (text, Vec::new());
@@ -129,12 +129,12 @@ fn quoted_len(text: &str, quote: char) -> usize {
     end.unwrap_or(text.len())
 }
 
-/// Replaces the numbers in a quoted text by their characters; `None` if there is no such character.
+/// Resolves the numeric escapes in a string literal; `None` if one stands for no character.
 fn unescape_numeric(quoted: &str) -> Option<String> {
     // Bytes, as several numbers can be one character: `\xc3\xa9`.
-    let (mut spelled, mut rest) = (Vec::new(), quoted);
+    let (mut unescaped, mut rest) = (Vec::new(), quoted);
     while let Some((before, escape)) = rest.split_once('\\') {
-        spelled.extend_from_slice(before.as_bytes());
+        unescaped.extend_from_slice(before.as_bytes());
         let kind = escape.chars().next()?;
         let digits = match kind {
             'x' => 2,
@@ -145,20 +145,20 @@ fn unescape_numeric(quoted: &str) -> Option<String> {
         let (number, after) = escape.get(kind.len_utf8()..)?.split_at_checked(digits)?;
         rest = after;
         if digits == 0 {
-            spelled.push(b'\\');
-            spelled.extend_from_slice(kind.encode_utf8(&mut [0; 4]).as_bytes());
+            unescaped.push(b'\\');
+            unescaped.extend_from_slice(kind.encode_utf8(&mut [0; 4]).as_bytes());
             continue;
         }
         let number = u32::from_str_radix(number, 16).ok()?;
         match (char::from_u32(number)?, u8::try_from(number)) {
             // The engine reads this number right, and would take the quote for a part of the text.
-            ('\\', _) if rest.is_empty() => spelled.extend_from_slice(b"\\x5c"),
-            ('\n', _) => spelled.extend_from_slice(b"\\n"),
-            (c @ ('"' | '\'' | '\\'), _) => spelled.extend([b'\\', c as u8]),
-            (_, Ok(byte)) if kind == 'x' => spelled.push(byte),
-            (c, _) => spelled.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            ('\\', _) if rest.is_empty() => unescaped.extend_from_slice(b"\\x5c"),
+            ('\n', _) => unescaped.extend_from_slice(b"\\n"),
+            (c @ ('"' | '\'' | '\\'), _) => unescaped.extend([b'\\', c as u8]),
+            (_, Ok(byte)) if kind == 'x' => unescaped.push(byte),
+            (c, _) => unescaped.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    spelled.extend_from_slice(rest.as_bytes());
-    String::from_utf8(spelled).ok()
+    unescaped.extend_from_slice(rest.as_bytes());
+    String::from_utf8(unescaped).ok()
 }

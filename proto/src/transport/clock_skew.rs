@@ -27,18 +27,16 @@ fn verify_with_skew<T>(
     mut now: UnixTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut result = verify(now);
     for _ in 0..CHAIN_MAX {
-        match result {
+        match verify(now) {
             Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
                 not_before,
                 ..
             })) if not_before > now => now = not_before,
             result => return result,
         }
-        result = verify(now);
     }
-    result
+    verify(now)
 }
 
 /// Implements the checks of handshake signatures by those of the wrapped verifier.

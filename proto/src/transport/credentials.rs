@@ -162,7 +162,7 @@ fn parse_tls_material(
         .and_then(Peer::from_certificate)
         .ok_or(CredentialError::Subject)?;
     let provider = Arc::new(default_provider());
-    let key_of_its_own = provider.key_provider.load_private_key(private()?)?;
+    let signing_key = provider.key_provider.load_private_key(private()?)?;
 
     // Clients without a certificate may connect, because they need
     // the identity service to join; each RPC checks its caller.
@@ -193,7 +193,7 @@ fn parse_tls_material(
         server: Arc::new(server),
         client: Arc::new(client),
         known: Mutex::default(),
-        key: key_of_its_own,
+        key: signing_key,
         root_pem: roots.to_vec(),
         cert_pem: cert.to_vec(),
     })
