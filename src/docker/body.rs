@@ -9,6 +9,7 @@ use hyper::body::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use skep_compose::import::read::strip_nulls;
 
 use super::case_insensitive::CaseInsensitive;
 use super::error::ApiError;
@@ -93,19 +94,8 @@ fn parse_object(bytes: &[u8]) -> Result<Value, ApiError> {
             "invalid JSON: the body is not an object",
         ));
     }
-    drop_nulls(&mut value);
+    strip_nulls(&mut value);
     Ok(value)
-}
-
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(values) => values.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
 }
 
 #[cfg(test)]

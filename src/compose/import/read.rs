@@ -49,25 +49,25 @@ pub fn parse_documents(text: &str) -> Result<Vec<Value>> {
     // Kubernetes reads `defaultMode: 0644` as octal.
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     let found = serde_saphyr::from_multiple_with_options(text, options);
-    let found: Vec<Value> = found.map_err(|error| {
+    let mut found: Vec<Value> = found.map_err(|error| {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
         let wrong = Error::invalid(format!("line {line}"), error.to_string());
         wrong.hint(text::describe_non_ascii_whitespace(text, line).unwrap_or_default())
     })?;
-    Ok(found.into_iter().map(strip_nulls).collect())
+    found.iter_mut().for_each(strip_nulls);
+    Ok(found)
 }
 
 /// Removes null entries, which mean the same as absent ones.
-fn strip_nulls(value: Value) -> Value {
+pub fn strip_nulls(value: &mut Value) {
     match value {
-        Value::Object(entries) => {
-            let entries = entries.into_iter().filter(|(_, entry)| !entry.is_null());
-            let entries = entries.map(|(key, entry)| (key, strip_nulls(entry)));
-            Value::Object(entries.collect())
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(strip_nulls);
         }
-        Value::Array(items) => Value::Array(items.into_iter().map(strip_nulls).collect()),
-        value => value,
+        Value::Array(items) => items.iter_mut().for_each(strip_nulls),
+        _ => {}
     }
 }
 
@@ -104,7 +104,8 @@ impl ObjectReader {
     /// Deserializes one object. `who` names it in errors and remarks.
     pub fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
         // Docker writes null for an absent value.
-        let value = strip_nulls(value.clone());
+        let mut value = value.clone();
+        strip_nulls(&mut value);
         let place: Rc<FieldUsageNode> = Rc::default();
         let object = T::deserialize(TrackedValue::root(&value, &place)).map_err(|error| {
             Error::invalid(who, format!("{}: {error}", place.clone().error_path()))

@@ -1,6 +1,7 @@
 //! Checks a client's object, and reduces it to what its author wrote.
 
 use serde_json::{Value, json};
+use skep_compose::import::read::strip_nulls;
 
 use super::super::names;
 use super::super::request::{ApiRequest, RequestTarget};
@@ -208,17 +209,6 @@ pub(super) fn is_version_outdated(
         target.invalid_field_error("metadata.resourceVersion", &why)
     })?;
     Ok(version < newest)
-}
-
-fn strip_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(strip_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(strip_nulls),
-        _ => {}
-    }
 }
 
 /// Removes fields that the client only sends back: they are as shown, and nobody wrote them.
