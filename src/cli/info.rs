@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use serde::Serialize;
 use skep_client::Client;
-use skep_docker::json::{BackupSchedule, BackupStatus};
+use skep_docker::json::{BackupSchedule, BackupStatus, swarm_state_name};
 use skep_proto::human;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
+use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability};
 
 use super::backup_status::format_schedule;
 use super::values::{build_text, write_if_set, write_section};
@@ -140,7 +140,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 fn info_from_response(info: InfoResponse) -> Info {
-    let local_node_state = state_name(info.state());
+    let local_node_state = swarm_state_name(info.state());
     let description = info.description.unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     Info {
@@ -182,16 +182,6 @@ fn info_from_response(info: InfoResponse) -> Info {
         },
         engine_error: info.engine_error,
         warnings: info.warnings,
-    }
-}
-
-fn state_name(state: SwarmState) -> &'static str {
-    match state {
-        SwarmState::Inactive => "inactive",
-        SwarmState::Pending => "pending",
-        SwarmState::Active => "active",
-        SwarmState::Error => "error",
-        SwarmState::Locked => "locked",
     }
 }
 
@@ -353,7 +343,7 @@ mod tests {
         Swarm: inactive
         "#);
         let manager = InfoResponse {
-            state: SwarmState::Active.into(),
+            state: v1::SwarmState::Active.into(),
             node_id: "n1".into(),
             node_addr: "10.0.0.1".into(),
             manager: true,

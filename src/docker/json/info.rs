@@ -10,13 +10,7 @@ json_objects! {
         #[serde(rename = "NodeID")]
         node_id: String,
         node_addr: String,
-        local_node_state: &'static str = match info.state() {
-            SwarmState::Inactive => "inactive",
-            SwarmState::Pending => "pending",
-            SwarmState::Active => "active",
-            SwarmState::Error => "error",
-            SwarmState::Locked => "locked",
-        },
+        local_node_state: &'static str = swarm_state_name(info.state()),
         control_available: bool = info.manager,
         error: String,
         /// Managers of the swarm; null while the host is in no swarm.
@@ -36,5 +30,16 @@ json_objects! {
         #[serde(rename = "NodeID")]
         node_id: String,
         addr: String,
+    }
+}
+
+/// Returns the word for a host's state in the swarm.
+pub fn swarm_state_name(state: SwarmState) -> &'static str {
+    match state {
+        SwarmState::Inactive => "inactive",
+        SwarmState::Pending => "pending",
+        SwarmState::Active => "active",
+        SwarmState::Error => "error",
+        SwarmState::Locked => "locked",
     }
 }

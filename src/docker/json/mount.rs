@@ -12,7 +12,7 @@ json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
     pub struct Mount from(mount: &v1::Mount, view: View): Deserialize {
         #[serde(rename = "Type")]
-        kind: String = mount_type_name(mount.r#type()).into(),
+        kind: String = mount.r#type().word().into(),
         source: String,
         pub(super) target: String,
         read_only: bool,
@@ -58,15 +58,6 @@ json_objects! {
         mode: u32 = mount.tmpfs_mode,
         /// Mount options, each a flag or a name with its value.
         options: Vec<Vec<String>> = split_tmpfs_options(&mount.tmpfs_options),
-    }
-}
-
-/// Returns the word for the type of a mount.
-pub fn mount_type_name(kind: MountType) -> &'static str {
-    match kind {
-        MountType::Bind => "bind",
-        MountType::Volume => "volume",
-        MountType::Tmpfs => "tmpfs",
     }
 }
 

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{self, app_armor, seccomp};
 
 use super::ConversionError;
@@ -32,31 +33,14 @@ json_objects! {
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
     struct Seccomp from(settings: &v1::Seccomp): Deserialize {
-        mode: String = seccomp_mode_name(settings.mode()).into(),
+        mode: String = settings.mode().word().into(),
         /// Seccomp profile in base64.
         profile: String = STANDARD.encode(&settings.profile),
     }
 
     struct AppArmor from(settings: &v1::AppArmor): Deserialize {
         #[serde(skip_serializing_if = "super::is_default")]
-        mode: String = app_armor_mode_name(settings.mode()).into(),
-    }
-}
-
-/// Returns the word for a seccomp mode.
-pub fn seccomp_mode_name(mode: seccomp::Mode) -> &'static str {
-    match mode {
-        seccomp::Mode::Default => "default",
-        seccomp::Mode::Unconfined => "unconfined",
-        seccomp::Mode::Custom => "custom",
-    }
-}
-
-/// Returns the word for an AppArmor mode.
-pub fn app_armor_mode_name(mode: app_armor::Mode) -> &'static str {
-    match mode {
-        app_armor::Mode::Default => "default",
-        app_armor::Mode::Disabled => "disabled",
+        mode: String = settings.mode().word().into(),
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fmt::{Result, Write};
 
 use skep_compose::fields::FIELDS;
-use skep_docker::json::{app_armor_mode_name, mount_type_name, seccomp_mode_name};
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, VolumeKind};
 
@@ -81,10 +80,10 @@ fn write_security(text: &mut String, c: &ContainerSpec) -> Result {
     writeln!(text, "Security:")?;
     write_if_set(text, " No New Privileges: ", &privileges.no_new_privileges)?;
     if let Some(seccomp) = &privileges.seccomp {
-        writeln!(text, " Seccomp:\t{}", seccomp_mode_name(seccomp.mode()))?;
+        writeln!(text, " Seccomp:\t{}", seccomp.mode().word())?;
     }
     if let Some(apparmor) = &privileges.apparmor {
-        writeln!(text, " AppArmor:\t{}", app_armor_mode_name(apparmor.mode()))?;
+        writeln!(text, " AppArmor:\t{}", apparmor.mode().word())?;
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());
@@ -110,7 +109,7 @@ fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.mounts.is_empty() {
         writeln!(text, "Mounts:")?;
         for mount in &c.mounts {
-            let kind = mount_type_name(mount.r#type());
+            let kind = mount.r#type().word();
             writeln!(text, " Target:\t{}", mount.target)?;
             writeln!(text, "  Source:\t{}", mount.source)?;
             writeln!(text, "  ReadOnly:\t{}", mount.read_only)?;
