@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_client::Client;
+use skep_client::{Client, task_error};
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::human;
@@ -235,7 +235,7 @@ fn format_error_cell(
 
 /// Returns the task's error, or why it waits for a node or a dependency.
 pub fn status_reason(task: &Task) -> &str {
-    let error = task.status.as_ref().map_or("", |s| s.error.as_str());
+    let error = task_error(task);
     if error.is_empty() && task.state() <= TaskState::Pending {
         let message = task.status.as_ref().map_or("", |s| s.message.as_str());
         return match &task.verdict {

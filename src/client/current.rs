@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartHistory, Task, TaskState, Verdict};
 
+use crate::summary::task_error;
+
 /// Current task of a slot, as opposed to a record of an earlier one.
 #[derive(Debug, Clone, Copy)]
 pub struct CurrentTask<'a> {
@@ -47,11 +49,6 @@ fn has_failed(task: &Task) -> bool {
         task.state(),
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned
     )
-}
-
-fn task_error(task: &Task) -> &str {
-    let status = task.status.as_ref();
-    status.map_or("", |s| s.error.as_str())
 }
 
 fn to_current_task<'a>(task: &'a Task, last_error: &'a str) -> CurrentTask<'a> {

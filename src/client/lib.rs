@@ -51,9 +51,11 @@ mod lists;
 mod rights;
 pub mod server;
 pub mod stall;
+mod summary;
 pub mod terms;
 mod transport;
 mod volumes;
+mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -87,8 +89,10 @@ pub use follow::{
     ChangeWatcher, ChangedObjects, FetchScope, FetchedObjects, FetchedTasks, fetch_managers,
 };
 pub use hold::{CopyHooks, SlotHolds, VolumeCopyGuard};
+pub use summary::{active_update, log_source_name, node_display_name, task_error};
 pub use transport::Transport;
 pub use volumes::{NodeVolume, VolumeInventory, Volumes, split as split_volume};
+pub use writes::{build_node_update, build_service_upsert};
 
 /// Initial retry delay; doubles with each attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);

@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skep_client::{Client, group_unplaced_tasks};
+use skep_client::{Client, build_node_update, group_unplaced_tasks};
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Availability, Explanation, HostCheck, PlanResponse, RestartService, RunService, ScaleService,
-    SetStopped, SteerUpdate, Task, UpdateNode, UpdateService, Verdict, steer_update,
+    SetStopped, SteerUpdate, Task, UpdateService, Verdict, steer_update,
 };
 use skep_proto::{Error, Result};
 
@@ -98,11 +98,7 @@ pub(super) async fn build_write_request(client: &Client, change: RequestedChange
             let node = client.node(&node).await?;
             let mut spec = node.spec.clone().unwrap_or_default();
             spec.set_availability(word);
-            Verb::UpdateNode(UpdateNode {
-                node: node.id().to_owned(),
-                version: node.meta().version,
-                spec: Some(spec),
-            })
+            Verb::UpdateNode(build_node_update(&node, spec))
         }
     })
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
-use skep_client::Client;
+use skep_client::{Client, log_source_name};
 use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
-use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
+use skep_proto::v1::{LogStream, LogsRequest, LogsResponse};
 
 use super::response;
 
@@ -99,7 +99,8 @@ impl TaskNames {
                 all.into()
             }
             Some(Item::Source(source)) => {
-                self.0.insert(source.task_id.clone(), source_name(&source));
+                self.0
+                    .insert(source.task_id.clone(), log_source_name(&source));
                 Bytes::new()
             }
             Some(Item::Gap(missing)) => missing_logs_line(&missing.hostname, &missing.reason),
@@ -108,16 +109,9 @@ impl TaskNames {
     }
 }
 
-fn source_name(source: &LogSource) -> String {
-    match source.slot {
-        0 => format!("{}.{}", source.service_name, source.hostname),
-        slot => format!("{}.{slot}", source.service_name),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{LogBatch, LogGap, LogLine};
+    use skep_proto::v1::{LogBatch, LogGap, LogLine, LogSource};
 
     use super::*;
 

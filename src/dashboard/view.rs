@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use skep_client::CurrentTask;
+use skep_client::{CurrentTask, node_display_name};
 use skep_docker::json::action_name;
 use skep_proto::grants::StackOwned;
 use skep_proto::names::NamedEnum;
@@ -24,12 +24,6 @@ pub(super) fn node_json(node: &v1::Node) -> Value {
     let engine = description.and_then(|d| d.engine.as_ref());
     let platform = description.and_then(|d| d.platform.as_ref());
     let (status, manager) = (node.status.as_ref(), node.manager.as_ref());
-    let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-    let name = match (own_name, node.hostname()) {
-        ("", "") => node.id(),
-        ("", hostname) => hostname,
-        (name, _) => name,
-    };
     let error = match manager {
         Some(manager) if !manager.problem.is_empty() => manager.problem.as_str(),
         _ => node.engine_error().unwrap_or_default(),
@@ -40,7 +34,7 @@ pub(super) fn node_json(node: &v1::Node) -> Value {
     };
     json!({
         "id": node.id(),
-        "name": name,
+        "name": node_display_name(node),
         "role": manager.map_or("worker", |_| "manager"),
         "leader": manager.is_some_and(|m| m.leader),
         "reach": manager.map_or("", |m| m.reachability().word()),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_client::Client;
+use skep_client::{Client, log_source_name};
 use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
-use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
+use skep_proto::v1::{LogStream, LogsRequest, LogsResponse};
 use tokio::sync::mpsc::Sender;
 
 use super::detail::LogLine;
@@ -75,7 +75,7 @@ fn to_log_lines(names: &mut BTreeMap<String, String>, response: LogsResponse) ->
             batch.lines.iter().map(line).collect()
         }
         Some(Item::Source(source)) => {
-            names.insert(source.task_id.clone(), task_name(&source));
+            names.insert(source.task_id.clone(), log_source_name(&source));
             Vec::new()
         }
         Some(Item::Gap(gap)) => {
@@ -85,13 +85,5 @@ fn to_log_lines(names: &mut BTreeMap<String, String>, response: LogsResponse) ->
             ))]
         }
         None => Vec::new(),
-    }
-}
-
-/// Returns a task's name: `web.3`, or `agent.alpha` for a global service.
-fn task_name(source: &LogSource) -> String {
-    match source.slot {
-        0 => format!("{}.{}", source.service_name, source.hostname),
-        slot => format!("{}.{slot}", source.service_name),
     }
 }

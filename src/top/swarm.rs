@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_client::{
-    ChangedObjects, CurrentTask, FetchScope, FetchedObjects, FetchedTasks, current_tasks,
+    ChangedObjects, CurrentTask, FetchScope, FetchedObjects, FetchedTasks, active_update,
+    current_tasks, node_display_name,
 };
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
@@ -225,17 +226,11 @@ fn apply_partial_update<T: Identified, U>(
 }
 
 fn convert_host(node: &v1::Node) -> Host {
-    let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
     let status = node.status.as_ref().map_or("", |s| s.message.as_str());
     let manager = node.manager.as_ref();
     Host {
         id: node.id().to_owned(),
-        name: match (own_name, node.hostname()) {
-            ("", "") => node.id(),
-            ("", hostname) => hostname,
-            (name, _) => name,
-        }
-        .to_owned(),
+        name: node_display_name(node).to_owned(),
         role: match manager {
             Some(manager) if manager.leader => "leader",
             Some(_) => "manager",
@@ -250,10 +245,7 @@ fn convert_host(node: &v1::Node) -> Host {
 
 fn convert_service(service: &v1::Service) -> Service {
     let spec = service.spec.as_ref();
-    let update = service.update_status.as_ref().filter(|status| {
-        use UpdateState::{Completed, RollbackCompleted};
-        !matches!(status.state(), Completed | RollbackCompleted)
-    });
+    let update = active_update(service);
     Service {
         id: service.id().to_owned(),
         name: service.name().to_owned(),

@@ -2,6 +2,7 @@
 //!
 //! Invariant: pure (no I/O), so that tests need no swarm.
 
+use skep_client::task_error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
@@ -40,11 +41,6 @@ pub fn no_restart_reason(last: &Task) -> Option<String> {
     };
     let (name, error) = (last.short_name(), task_error(last));
     Some(format!("{name} {what} and will not be restarted: {error}"))
-}
-
-/// Returns the error in a task's status; empty if it has none.
-pub fn task_error(task: &Task) -> &str {
-    task.status.as_ref().map_or("", |s| s.error.as_str())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_client::task_error;
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -13,7 +14,7 @@ use skep_proto::v1::{
 };
 
 use super::hints;
-use super::start_failures::{self, task_error};
+use super::start_failures;
 use super::task::{TaskRow, align_labelled_rows};
 use crate::cli::values::or_if_empty;
 use crate::ui::Progress;

@@ -1,6 +1,6 @@
 //! `skep import --from-docker`: migrates a live Docker Swarm.
 
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_docker::import::plan::{ExistingNames, ImportPlan, plan_import};
 use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_docker::import::takeover::subnets::SubnetAllocator;
@@ -12,7 +12,7 @@ use super::Args;
 use super::swarm::DockerSwarmClient;
 use super::volumes::{ExistingSwarmObjects, VolumeAdoptionPlan};
 use crate::cli::node::update_spec;
-use crate::cli::stack::apply::{build_service_upsert, create_network_request};
+use crate::cli::stack::apply::create_network_request;
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandError, CommandResult, Session, exit_if_failed};

@@ -1,7 +1,7 @@
 //! Adopts the volumes of a Docker Swarm's services, and keeps services stopped that would lack theirs.
 
 use serde_json::Value;
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_docker::import::plan::{DockerObjects, ImportPlan};
 use skep_docker::import::volumes::{AdoptionStep, MISSING_LABEL, UsedVolume, locate_volumes};
 use skep_proto::Result;
@@ -9,7 +9,6 @@ use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume};
 
 use crate::cli::CommandResult;
-use crate::cli::stack::apply::build_service_upsert;
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.

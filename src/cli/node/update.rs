@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
-use skep_client::Client;
+use skep_client::{Client, build_node_update};
 use skep_compose::parse::{self, KeyValuePair};
-use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
 use skep_proto::{Error, Result};
@@ -210,11 +209,7 @@ async fn build_update_request(
     let node = client.node(reference).await?;
     let mut spec = node.spec.clone().unwrap_or_default();
     edit(&mut spec)?;
-    let update = UpdateNode {
-        node: node.id().to_owned(),
-        version: node.meta().version,
-        spec: Some(spec),
-    };
+    let update = build_node_update(&node, spec);
     Ok((node, update))
 }
 

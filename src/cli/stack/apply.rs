@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Result;
 use skep_proto::names::NamedEnum;
@@ -10,8 +10,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ContainerSpec, CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment,
-    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, UpdateService,
+    ContainerSpec, CreateFile, CreateNetwork, Kind, Network, NetworkAttachment, NetworkSpec,
+    RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec,
 };
 
 use super::deployed::DeployedStack;
@@ -69,19 +69,6 @@ fn keep_resolved_image(
         return true;
     }
     false
-}
-
-/// Creates the service, or updates the existing one.
-pub fn build_service_upsert(spec: ServiceSpec, now: Option<&Service>) -> Verb {
-    match now {
-        None => Verb::CreateService(CreateService { spec: Some(spec) }),
-        Some(now) => Verb::UpdateService(UpdateService {
-            service: now.id().to_owned(),
-            version: now.meta().version,
-            spec: Some(spec),
-            ..UpdateService::default()
-        }),
-    }
 }
 
 /// Drops the warnings about dependencies that are missing only until the deploy has created them.

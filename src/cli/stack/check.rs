@@ -1,6 +1,6 @@
 //! Validates a whole deploy before any part of it is applied.
 
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_compose::Stack;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::Kind;
@@ -58,7 +58,7 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
     for service in &stack.services {
         let name = &service.spec.name;
         let now = present.services.get(name);
-        let verb = apply::build_service_upsert(apply::desired_spec(service, now), now);
+        let verb = build_service_upsert(apply::desired_spec(service, now), now);
         writes.push((format!("service {name}"), verb));
     }
     writes

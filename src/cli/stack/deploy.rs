@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap_complete::ArgValueCandidates;
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Error;
 use skep_proto::names::NamedEnum;
@@ -275,7 +275,7 @@ async fn deploy_services(
         // Dry runs hide credentials. Jobs are not updated for these, or they would run again.
         let with_credentials =
             !spec.is_job() && spec.containers().any(|c| !c.registry_auth.is_empty());
-        let verb = apply::build_service_upsert(spec, now);
+        let verb = build_service_upsert(spec, now);
         match now {
             None => ui.write_line(&format!("Creating service {name}"))?,
             Some(now) => {

@@ -10,7 +10,7 @@ mod secrets;
 
 use std::time::Duration;
 
-use skep_client::{Client, filter_term};
+use skep_client::{Client, build_service_upsert, filter_term};
 use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::TargetSwarm;
 use skep_docker::import::takeover::old::{
@@ -26,7 +26,6 @@ use skep_proto::{Error, Result};
 
 use super::swarm::DockerSwarmClient;
 use crate::cli::service::registry::add_credentials;
-use crate::cli::stack::apply::build_service_upsert;
 use crate::cli::values::{join_pairs, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;

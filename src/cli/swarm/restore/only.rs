@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_client::Client;
+use skep_client::{Client, build_service_upsert};
 use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_proto::backup::Item;
 use skep_proto::human;
@@ -17,7 +17,7 @@ use super::volumes::BackedUpVolumes;
 use crate::backup::DecryptedContent;
 use crate::cli::converge::wait_for_convergence;
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
-use crate::cli::stack::apply::{build_service_upsert, remove_references};
+use crate::cli::stack::apply::remove_references;
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
 use crate::cli::{CommandResult, if_found};

@@ -1,11 +1,10 @@
 //! Writes nodes: labels, and whether new tasks may be placed on them (`kubectl cordon`).
 
 use serde_json::{Value, json};
-use skep_client::Client;
+use skep_client::{Client, build_node_update};
 use skep_proto::Result;
-use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Availability, Node, NodeSpec, UpdateNode};
+use skep_proto::v1::{Availability, Node, NodeSpec};
 
 use super::super::stored::ObjectRecord;
 use super::{WriteResult, Writer};
@@ -61,10 +60,6 @@ impl Writer<'_> {
 
 /// Replaces the spec of a node, unless the node has changed since it was read.
 pub(super) async fn update_node(client: &Client, node: &Node, spec: NodeSpec) -> Result<()> {
-    let verb = UpdateNode {
-        node: node.id().to_owned(),
-        version: node.meta().version,
-        spec: Some(spec),
-    };
+    let verb = build_node_update(node, spec);
     client.write(Verb::UpdateNode(verb)).await.map(drop)
 }

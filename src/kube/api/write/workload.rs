@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
-use skep_client::{Client, filter_term};
+use skep_client::{Client, build_service_upsert, filter_term};
 use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::grants::{StackOwned, grant_name, stack_from_labels};
@@ -13,9 +13,8 @@ use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, NetworkSpec, RemoveFile, RemoveService,
-    ResolveImageRequest, Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind,
-    object,
+    CreateFile, CreateNetwork, NetworkSpec, RemoveFile, RemoveService, ResolveImageRequest,
+    Service, ServiceSpec, TaskSpec, UpdateFile, VolumeKind, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -181,15 +180,7 @@ impl Writer<'_> {
         spec: ServiceSpec,
         now: Option<&Service>,
     ) -> Result<WriteResult> {
-        let verb = match now {
-            None => Verb::CreateService(CreateService { spec: Some(spec) }),
-            Some(now) => Verb::UpdateService(UpdateService {
-                service: now.id().to_owned(),
-                version: now.meta().version,
-                spec: Some(spec),
-                ..UpdateService::default()
-            }),
-        };
+        let verb = build_service_upsert(spec, now);
         let (client, is_dry_run) = (self.client.clone(), self.is_dry_run);
         // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
         let done = tokio::spawn(async move {

@@ -2,11 +2,12 @@
 //! `kubectl rollout status` succeeds once all of them are.
 
 use serde_json::Value;
+use skep_client::active_update;
 use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
 use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as Update;
-use skep_proto::v1::{Service, Task, TaskState, UpdateStatus};
+use skep_proto::v1::{Service, Task, TaskState};
 
 use super::super::super::state::SwarmObjects;
 use super::super::super::workload::Workload;
@@ -53,13 +54,6 @@ pub(in super::super) fn count_tasks_in_monitor_period(
     let through = usize::try_from(update.done).unwrap_or(usize::MAX);
     let seems_over = new > 0 && new == live().count();
     new.saturating_sub(through).max(usize::from(seems_over))
-}
-
-/// Returns the service's update if it is not over.
-fn active_update(service: &Service) -> Option<&UpdateStatus> {
-    let update = service.update_status.as_ref()?;
-    let over = [Update::Completed, Update::RollbackCompleted];
-    (!over.contains(&update.state())).then_some(update)
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
