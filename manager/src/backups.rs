@@ -205,7 +205,7 @@ impl BackupScheduler {
                 }));
             }
         };
-        let schedule = cluster.spec.as_ref().and_then(|spec| spec.backup.clone());
+        let schedule = backup::cluster_backup_schedule(cluster).cloned();
         let name = backup::file_name(cluster.id(), now);
         let backup = SwarmBackupJob {
             schedule: schedule.unwrap_or_default(),

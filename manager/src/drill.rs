@@ -169,9 +169,7 @@ fn node_ip(node: &Node) -> Option<IpAddr> {
 /// Returns why a task must not be given up while its container still runs.
 fn task_isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
     let service = world.service(&task.service_id)?;
-    let spec = service
-        .template(task.template_version)
-        .and_then(|t| t.task.as_ref());
+    let spec = world.task_spec(task);
     let containers = spec.into_iter().flat_map(|spec| spec.containers());
     let mut mounts = containers.flat_map(|container| &container.mounts);
     if mounts.any(|mount| mount.r#type() == MountType::Volume && !mount.source.is_empty()) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use skep_core::state::backup::cluster_backup_schedule;
 use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
 use skep_core::{level, planner};
@@ -411,7 +412,7 @@ impl Manager {
         info.manager_count = count(world.managers().count());
         info.world_version = world.version();
         if let Some(cluster) = world.cluster() {
-            info.backup = cluster.spec.as_ref().and_then(|spec| spec.backup.clone());
+            info.backup = cluster_backup_schedule(cluster).cloned();
             info.backup_status.clone_from(&cluster.backup);
         }
         info.level = world.level();

@@ -3,7 +3,7 @@
 
 use futures_util::future::BoxFuture;
 use skep_core::planner::volume_backups;
-use skep_core::state::backup::volume_file_name;
+use skep_core::state::backup::{cluster_backup_schedule, volume_file_name};
 use skep_core::state::{Nanos, World};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
@@ -61,7 +61,7 @@ pub(crate) fn next_due_backup(
 ) -> Option<(VolumeBackupJob, Vec<String>, RecordBackup)> {
     let (_, of) = volume_backups::next_volume_backup(world).filter(|(at, _)| *at <= now)?;
     let cluster = world.cluster()?;
-    let mut schedule = cluster.spec.as_ref()?.backup.clone()?;
+    let mut schedule = cluster_backup_schedule(cluster)?.clone();
     if !schedule.directory.is_empty() {
         schedule.keep = of.settings.keep.or(schedule.keep);
     }

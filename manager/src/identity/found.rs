@@ -1,5 +1,6 @@
 //! Founds a swarm: creates its root, its join tokens and its first node.
 
+use skep_core::state::cluster::{HEARTBEAT_PERIOD_NS_DEFAULT, NAME, TASK_HISTORY_LIMIT_DEFAULT};
 use skep_proto::token::root_digest;
 use skep_proto::transport::PeerRole;
 use skep_proto::v1::{
@@ -156,10 +157,12 @@ pub(super) fn create_first_manager(
 
 fn apply_spec_defaults(mut spec: ClusterSpec) -> ClusterSpec {
     if spec.name.is_empty() {
-        spec.name = "default".to_owned();
+        spec.name = NAME.to_owned();
     }
-    spec.task_history_limit.get_or_insert(5);
-    spec.heartbeat_period_ns.get_or_insert(500_000_000);
+    spec.task_history_limit
+        .get_or_insert(TASK_HISTORY_LIMIT_DEFAULT);
+    spec.heartbeat_period_ns
+        .get_or_insert(HEARTBEAT_PERIOD_NS_DEFAULT);
     spec.node_cert_expiry_ns.get_or_insert(CERT_EXPIRY_NS);
     spec
 }

@@ -35,14 +35,15 @@ pub use service::{IdentityOptions, IdentityService};
 pub use skep_core::state::cluster::trusted_roots_digest;
 pub use skep_core::state::node::next_certificate_role;
 
+use skep_core::state::cluster::{NODE_CERT_EXPIRY_NS_DEFAULT, NODE_CERT_EXPIRY_NS_MIN};
 use skep_proto::v1::ClusterSpec;
 
 pub use crate::compat::identity::*;
 
 /// Default lifetime of a node's certificate: 90 days.
-pub const CERT_EXPIRY_NS: i64 = 90 * 24 * 3600 * 1_000_000_000;
+pub const CERT_EXPIRY_NS: i64 = NODE_CERT_EXPIRY_NS_DEFAULT;
 /// Minimum lifetime that the cluster's spec can set: 1 hour.
-pub const CERT_EXPIRY_NS_MIN: i64 = 3600 * 1_000_000_000;
+pub const CERT_EXPIRY_NS_MIN: i64 = NODE_CERT_EXPIRY_NS_MIN;
 
 /// Returns the lifetime of this cluster's node certificates, ns.
 pub fn cert_expiry_ns(spec: Option<&ClusterSpec>) -> i64 {

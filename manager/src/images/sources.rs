@@ -64,9 +64,7 @@ pub fn node_needs_image(world: &World, node_id: &str, image_ids: &[String]) -> b
     let mut tasks = world.tasks_on_node(node_id);
     tasks.any(|task| {
         let starts = task.state() < TaskState::Running && task.desired() <= TaskState::Running;
-        let service = world.service(&task.service_id).filter(|_| starts);
-        let template = service.and_then(|service| service.template(task.template_version));
-        let spec = template.and_then(|template| template.task.as_ref());
+        let spec = starts.then(|| world.task_spec(task)).flatten();
         let mut containers = spec.into_iter().flat_map(TaskSpec::containers);
         containers.any(|container| {
             let digest = skep_proto::image::digest(&container.image);

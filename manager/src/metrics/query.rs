@@ -172,9 +172,7 @@ fn running_tasks<'a>(
 
 /// Returns the task's limits; 0: none.
 fn task_limits(world: &World, task: &Task) -> Resources {
-    let service = world.service(&task.service_id);
-    let template = service.and_then(|service| service.template(task.template_version));
-    let spec = template.and_then(|template| template.task.as_ref());
+    let spec = world.task_spec(task);
     let limits = spec.and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
     limits.map_or_else(Resources::default, |limits| Resources {
         nano_cpus: limits.nano_cpus,

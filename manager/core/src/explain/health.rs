@@ -13,6 +13,7 @@ use super::service::{
 use super::task::{consecutive_failure_count, crash_loop_note, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
 use crate::planner::backoff::FAILURES_BEFORE_BACKOFF;
+use crate::state::service::job::last_ended_run;
 use crate::state::{Nanos, World};
 use crate::text::{count_u64, pluralise};
 
@@ -102,9 +103,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     });
     let sum = summarise_service(world, service, &live);
     let (lacks, failure) = if service.is_job() {
-        let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
-        let last = runs.rfind(|run| run.ended_at_ns != 0);
-        let failed = last.filter(|run| !run.succeeded && run.failed > 0);
+        let failed = last_ended_run(service).filter(|run| !run.succeeded && run.failed > 0);
         let keeps_failing = |task: &Task| {
             consecutive_failure_count(task) >= FAILURES_BEFORE_BACKOFF
                 && task.state() != TaskState::Running

@@ -33,15 +33,15 @@ pub(super) fn format_headline(world: &World, service: &Service) -> String {
 pub(super) fn job_run_notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
     let mut notes = Vec::new();
     let status = service.schedule_status.clone().unwrap_or_default();
-    for run in status.runs.iter().filter(|r| r.ended_at_ns == 0) {
+    for run in job::runs_in_progress(service) {
         let since = format_duration(now.saturating_sub(run.started_at_ns));
         notes.push(format!("run {} has been active for {since}", run.iteration));
     }
-    if let Some(run) = status.runs.iter().rfind(|r| r.ended_at_ns != 0) {
+    if let Some(run) = job::last_ended_run(service) {
         notes.push(describe_run(run, now));
     }
     notes.extend(permanent_failure_note(world, service, now));
-    let Some(schedule) = service.spec.as_ref().and_then(|s| s.schedule.as_ref()) else {
+    let Some(schedule) = job::schedule(service) else {
         return notes;
     };
     let zone = match schedule.timezone.as_str() {

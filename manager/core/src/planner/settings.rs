@@ -2,6 +2,7 @@
 
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, PlacementStrategy, Rebalance, Role};
 
+use crate::state::cluster::TASK_HISTORY_LIMIT_DEFAULT;
 use crate::state::node::next_certificate_role;
 use crate::state::{Nanos, World};
 
@@ -16,20 +17,17 @@ pub(crate) fn is_down_worker(node: &Node) -> bool {
     node.state() == NodeState::Down && next_certificate_role(node) == Role::Worker
 }
 
-/// Default number of task records kept per slot, the live one included.
-const HISTORY_DEFAULT: i64 = 5;
-
 /// Returns how many task records are kept per slot; negative if all are.
 pub(super) fn configured_history_limit(cluster: &Cluster) -> i64 {
     let spec = cluster.spec.as_ref();
     spec.and_then(|s| s.task_history_limit)
-        .unwrap_or(HISTORY_DEFAULT)
+        .unwrap_or(TASK_HISTORY_LIMIT_DEFAULT)
 }
 
 /// Returns how many task records are kept per slot; `None` if all are.
 pub(super) fn effective_history_limit(world: &World) -> Option<usize> {
     let limit = world.cluster().map(|c| configured_history_limit(c));
-    usize::try_from(limit.unwrap_or(HISTORY_DEFAULT)).ok()
+    usize::try_from(limit.unwrap_or(TASK_HISTORY_LIMIT_DEFAULT)).ok()
 }
 
 /// Returns the rebalancing settings, if automatic rebalancing is turned on.

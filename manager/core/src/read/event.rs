@@ -9,12 +9,13 @@ use skep_proto::kube::label_form;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
-    Cluster, Event, FilterTerm, Kind, Network, Node, NodeSpec, Role, Service, Task, event::Action,
+    Cluster, Event, FilterTerm, Kind, Network, Node, Service, Task, event::Action,
 };
 
 use super::filter::FilterTerms;
 use crate::planner::follow_image::is_auto_update_in_progress;
 use crate::resolve;
+use crate::state::node::desired_role;
 use crate::state::service::job;
 use crate::state::volume::nodes_equal_ignoring_volumes;
 use crate::state::{AppliedTransaction, Nanos, ObjectChange, World, update_phase};
@@ -270,7 +271,7 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
     let (action, node, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
-        let role = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role).word();
+        let role = |n: &Node| desired_role(n).word();
         let (before, after) = (old.availability().word(), node.availability().word());
         add_changed_attribute(&mut attributes, "availability", before, after);
         add_changed_attribute(&mut attributes, "role", role(old), role(node));

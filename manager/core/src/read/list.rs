@@ -8,8 +8,8 @@ use skep_proto::kube::label_form::{self, KubeObjectSelector};
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
-    Config, GetRequest, Kind, ListRequest, ListResponse, Network, Node, NodeSpec, Object, Role,
-    Secret, Service, Task, TaskState,
+    Config, GetRequest, Kind, ListRequest, ListResponse, Network, Node, Object, Role, Secret,
+    Service, Task, TaskState,
 };
 use skep_proto::{Error, Result};
 
@@ -18,6 +18,7 @@ use super::brief::to_service_summary;
 use super::filter::FilterTerms;
 use crate::state::World;
 use crate::state::network::network_ids_in_use;
+use crate::state::node::desired_role;
 use crate::{redact, resolve};
 
 const SELF: &str = "self";
@@ -143,13 +144,12 @@ fn filter_nodes<'a>(
     Ok(world.nodes().filter(move |node| {
         let spec = node.spec.as_ref();
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-        let role = spec.map_or(Role::Worker, NodeSpec::role).word();
         terms.matches_prefix("id", node.id())
             && (terms.matches_prefix("name", node.hostname())
                 || terms.matches_prefix("name", resolve::node_name(node)))
             && terms.matches_all_labels("label", engine.map(|e| &e.labels))
             && terms.matches_all_labels("node.label", spec.map(|s| &s.labels))
-            && terms.matches_word("role", role)
+            && terms.matches_word("role", desired_role(node).word())
             && terms.matches_word("membership", "accepted")
     }))
 }

@@ -183,8 +183,7 @@ impl Rights {
         let Some(service) = world.service(&task.service_id) else {
             return self.role >= ContextRole::Operator;
         };
-        let template = service.template(task.template_version);
-        let has_none = template.and_then(|t| t.task.as_ref()).is_some_and(|spec| {
+        let has_none = world.task_spec(task).is_some_and(|spec| {
             let mut containers = spec.containers();
             containers.all(|container| container.secrets.is_empty())
         });

@@ -40,6 +40,11 @@ pub fn next_certificate_role(node: &Node) -> Role {
     if node.manager.is_some() {
         return Role::Manager;
     }
+    desired_role(node)
+}
+
+/// Returns the role that the node's spec asks for.
+pub(crate) fn desired_role(node: &Node) -> Role {
     node.spec.as_ref().map_or(Role::Worker, NodeSpec::role)
 }
 

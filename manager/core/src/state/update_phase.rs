@@ -8,6 +8,18 @@ pub(crate) fn update_state(service: &Service) -> Option<State> {
     service.update_status.as_ref().map(UpdateStatus::state)
 }
 
+/// Returns the status of an update of this many slots that begins now.
+pub(crate) fn new_update_status(slots: u64, now: Nanos) -> UpdateStatus {
+    UpdateStatus {
+        state: State::Updating.into(),
+        started_at_ns: now,
+        state_since_ns: now,
+        message: "update in progress".to_owned(),
+        slots,
+        ..UpdateStatus::default()
+    }
+}
+
 /// Returns when the active update began; `None` when there is none.
 pub(crate) fn started_at(service: &Service) -> Option<Nanos> {
     let status = service.update_status.as_ref()?;

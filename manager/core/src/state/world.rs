@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use skep_proto::v1::{
     Cluster, ClusterSpec, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service,
-    SwarmVolume, Task,
+    SwarmVolume, Task, TaskSpec,
 };
 
 use super::id::Id;
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// Returns the UDP port for overlay traffic between hosts.
-    pub(crate) fn data_path_port(&self) -> u32 {
+    pub fn data_path_port(&self) -> u32 {
         let spec = self.cluster_spec();
         let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
         port.unwrap_or(DATA_PATH_PORT_DEFAULT)
@@ -133,6 +133,12 @@ impl World {
     /// Returns the number of task records.
     pub fn task_count(&self) -> usize {
         self.tasks.len()
+    }
+
+    /// Returns the spec that a task was created from; `None` once its service or template is removed.
+    pub fn task_spec(&self, task: &Task) -> Option<&TaskSpec> {
+        let service = self.service(&task.service_id)?;
+        service.template(task.template_version)?.task.as_ref()
     }
 
     /// Returns the secret with this id.

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    CertificateIssued, Kind, ManagerStatus, Node, NodePatch, NodeSpec, NodeState, NodeStatus,
-    RegisterNode, Role, SetManager, UpdateNode,
+    CertificateIssued, Kind, ManagerStatus, Node, NodePatch, NodeState, NodeStatus, RegisterNode,
+    Role, SetManager, UpdateNode,
 };
 use skep_proto::{Code, Error, Result};
 
 use super::{Context, ExecutedWrite, check_version, patch_node, put_if_changed};
 use crate::resolve;
 use crate::state::cluster::trusted_roots_digest;
-use crate::state::node::next_certificate_role;
+use crate::state::node::{desired_role, next_certificate_role};
 use crate::state::{check, description, node};
 
 /// Changes a node's spec.
@@ -37,10 +37,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execute
         );
         return Err(Error::new(Code::Exists, message).at("name").on(object));
     }
-    let wanted = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role);
-    if wanted(found) == Role::Manager && spec.role() == Role::Worker {
-        let managers = context.world.nodes().filter(|n| wanted(n) == Role::Manager);
-        if managers.count() <= 1 {
+    if desired_role(found) == Role::Manager && spec.role() == Role::Worker {
+        let nodes = context.world.nodes();
+        if nodes.filter(|n| desired_role(n) == Role::Manager).count() <= 1 {
             let message = "attempting to demote the last manager of the swarm";
             let hint = "promote another node first: skep node promote NODE";
             return Err(Error::precondition(message).on(object).hint(hint));

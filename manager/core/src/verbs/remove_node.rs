@@ -1,12 +1,12 @@
 //! Removes a node from the swarm for good.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, volume_copy::State};
+use skep_proto::v1::{NodeState, RemoveNode, Role, volume_copy::State};
 use skep_proto::{Error, Result};
 
 use super::{Context, ExecutedWrite};
 use crate::resolve;
-use crate::state::node::next_certificate_role;
+use crate::state::node::{desired_role, next_certificate_role};
 use crate::state::node_removal::removal_changes;
 use crate::state::volume::volumes_with_current_copy_on;
 use crate::text::format_volume_names;
@@ -16,8 +16,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execute
     let found = resolve::node(context.world, &verb.node)?;
     let (id, name) = (found.id(), resolve::node_name(found));
     if next_certificate_role(found) == Role::Manager {
-        let wanted = found.spec.as_ref().map_or(Role::Worker, NodeSpec::role);
-        let still = if wanted == Role::Worker {
+        let still = if desired_role(found) == Role::Worker {
             " (it is being demoted: try again in a moment)"
         } else {
             ""

@@ -1,15 +1,14 @@
 //! Changes of a service's replicas that no operator asks for: by load, to zero, and back.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    ScaleByLoad, Service, Sleep, UpdateStatus, scale_by_load::Step, update_status::State,
-};
+use skep_proto::v1::{ScaleByLoad, Service, Sleep, scale_by_load::Step};
 use skep_proto::{Error, Result};
 
 use super::{Context, ExecutedWrite, put_change};
 use crate::explain::service::no_ready_task_reason;
 use crate::resolve;
 use crate::state::service::{REPLICAS_MAX, addresses, sleep};
+use crate::state::update_phase::new_update_status;
 
 /// Sets the number of replicas that load asks for, or takes a step towards zero. This is no update:
 /// a rollback still reverts an operator's last change, and keeps the new number.
@@ -66,14 +65,9 @@ pub(super) fn wake_for_update(
     }
     let cause = "a task must run to verify the update";
     sleep::set_replicas_without_update(&mut updated, 0, replicas, cause, context.now);
-    updated.update_status.get_or_insert_with(|| UpdateStatus {
-        state: State::Updating.into(),
-        started_at_ns: context.now,
-        state_since_ns: context.now,
-        message: "update in progress".to_owned(),
-        slots: replicas,
-        ..UpdateStatus::default()
-    });
+    updated
+        .update_status
+        .get_or_insert_with(|| new_update_status(replicas, context.now));
     updated
 }
 

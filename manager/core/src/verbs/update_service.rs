@@ -207,9 +207,9 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
         return Err(Error::precondition(message).on(object).hint(hint));
     };
     let mut service = found.clone();
-    let before = found.spec.as_ref().and_then(|s| s.schedule.clone());
+    let before = job::schedule(found).cloned();
     // A service that was stopped in between stays stopped.
-    previous.stopped = found.spec.as_ref().is_some_and(|s| s.stopped);
+    previous.stopped = found.is_stopped();
     references::check_references_exist(context.world, &previous)?;
     check_conflicts(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
     if found.spec.as_ref() != Some(&previous) {

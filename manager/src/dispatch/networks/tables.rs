@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use skep_core::state::World;
 use skep_core::state::network::attached::{node_address_ranges, standalone_containers_on};
-use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted};
+use skep_core::state::network::{MTU, is_encrypted};
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;
@@ -71,12 +71,10 @@ pub fn build_full_tables(
     sent: &mut SentNetworkEntries,
 ) -> HostNetworkTables {
     let (networks, peers) = required_networks(world, node_id, world.tasks_on_node(node_id));
-    let spec = world.cluster().and_then(|c| c.spec.as_ref());
-    let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
     let mut own = NetworkTables {
         full: true,
         revision: world.version(),
-        data_path_port: port.unwrap_or(DATA_PATH_PORT_DEFAULT),
+        data_path_port: world.data_path_port(),
         ..NetworkTables::default()
     };
     *sent = SentNetworkEntries {

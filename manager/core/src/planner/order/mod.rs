@@ -19,6 +19,7 @@ use super::draft::PlanDraft;
 use super::lookup::status_message;
 use super::task_records::new_task_status;
 use super::{DecisionReason, Planner};
+use crate::state::service::job::last_ended_run;
 use crate::state::{Nanos, SECOND_NS, World};
 use census::ServiceTaskCounts;
 
@@ -231,8 +232,6 @@ impl DependencyTracker {
 }
 
 fn is_condition_met(service: &Service, census: &ServiceTaskCounts, condition: Condition) -> bool {
-    let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
-    let last = runs.rfind(|r| r.ended_at_ns != 0);
     let wanted = usize::try_from(service.replicas()).unwrap_or(usize::MAX);
     match condition {
         // A job may have completed before the first check.
@@ -242,7 +241,9 @@ fn is_condition_met(service: &Service, census: &ServiceTaskCounts, condition: Co
         Condition::Healthy => {
             census.running > 0 && census.running == census.live && census.running >= wanted
         }
-        Condition::Completed if service.is_job() => last.is_some_and(|r| r.succeeded),
+        Condition::Completed if service.is_job() => {
+            last_ended_run(service).is_some_and(|r| r.succeeded)
+        }
         Condition::Completed => {
             census.live == 0 && census.complete > 0 && census.complete >= wanted
         }

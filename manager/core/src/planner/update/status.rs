@@ -7,17 +7,11 @@ use super::fail::last_failure;
 use super::progress::Rollout;
 use crate::planner::draft::PlanDraft;
 use crate::planner::{DecisionReason, Planner};
+use crate::state::update_phase::new_update_status;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut PlanDraft, service: &Service, slots: usize) {
-        let status = UpdateStatus {
-            state: State::Updating.into(),
-            started_at_ns: draft.now,
-            state_since_ns: draft.now,
-            message: "update in progress".to_owned(),
-            slots: u64::try_from(slots).unwrap_or(u64::MAX),
-            ..UpdateStatus::default()
-        };
+        let status = new_update_status(u64::try_from(slots).unwrap_or(u64::MAX), draft.now);
         self.set_update_status(draft, service, status);
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, ContainerStatus, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove,
+    Change, ContainerStatus, HealthCheck, NodeState, Task, TaskState, VolumeMove,
     volume_copy::State, volume_move::Stage,
 };
 
@@ -18,9 +18,7 @@ use super::evacuate::must_leave_node;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::PlanDraft;
-use crate::planner::lookup::{
-    is_down_or_gone, node_down_time, node_name_or, status_applied_at, template_spec,
-};
+use crate::planner::lookup::{is_down_or_gone, node_down_time, node_name_or, status_applied_at};
 use crate::state::volume::{has_container_started, has_task_started};
 use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
@@ -85,12 +83,8 @@ fn main_container(task: &Task) -> Option<&ContainerStatus> {
     task.status.as_ref()?.container.as_ref()
 }
 
-fn spec_for_task<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
-    template_spec(world.service(&task.service_id)?, task)
-}
-
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
-    let container = spec_for_task(world, task)?.container.as_ref()?;
+    let container = world.task_spec(task)?.container.as_ref()?;
     let check = container.health.as_ref();
     check.filter(|check| check.test.first().is_none_or(|kind| kind != "NONE"))
 }
@@ -168,7 +162,7 @@ impl<'a> MoveStateMachine<'a> {
     /// Whether these tasks have had all the time to stop that they may take.
     fn has_stop_timed_out(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let period = |task: &&Arc<Task>| {
-            let spec = spec_for_task(self.world, task)?;
+            let spec = self.world.task_spec(task)?;
             let container = spec.container.as_ref();
             let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
             Some(spec.stop_grace_ns().saturating_add(drain))

@@ -106,7 +106,8 @@ pub(in crate::state) fn canonicalize_cron(cron: &mut String, zone: &mut String) 
     }
 }
 
-fn schedule(service: &Service) -> Option<&Schedule> {
+/// Returns the schedule of a job, if it has one.
+pub(crate) fn schedule(service: &Service) -> Option<&Schedule> {
     service.spec.as_ref().and_then(|s| s.schedule.as_ref())
 }
 
@@ -125,6 +126,11 @@ pub fn find_run(service: &Service, iteration: u64) -> Option<&JobRun> {
 /// Returns the newest job run.
 pub fn last_run(service: &Service) -> Option<&JobRun> {
     recorded_runs(service).last()
+}
+
+/// Returns the newest job run that has ended.
+pub(crate) fn last_ended_run(service: &Service) -> Option<&JobRun> {
+    recorded_runs(service).iter().rfind(|r| r.ended_at_ns != 0)
 }
 
 /// Iterates over the job's runs in progress.
