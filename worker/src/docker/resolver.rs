@@ -8,7 +8,7 @@ use bollard::models::ContainerCreateBody;
 use skep_proto::v1::{Assignment, DnsConfig};
 
 use crate::network::namespace::ENGINE_RESOLVER;
-use crate::runtime::RESOLV_CONF;
+use crate::runtime::{RESOLV_CONF, container_spec};
 
 /// An option at its default value. With an empty list the engine would use the host's options.
 const NEUTRAL: &str = "attempts:2";
@@ -23,7 +23,7 @@ pub struct ResolverConfig {
 impl ResolverConfig {
     /// Returns the configuration of a task; `None` if the engine can be left to apply it.
     pub fn for_task_with_ndots(assignment: &Assignment) -> Option<Self> {
-        let container = assignment.spec.as_ref()?.container.as_ref()?;
+        let container = container_spec(assignment)?;
         if assignment.addresses.is_empty() {
             return None;
         }

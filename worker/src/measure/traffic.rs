@@ -293,6 +293,7 @@ mod tests {
     use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, PortConfig};
 
     use super::*;
+    use crate::network::encode_attribute as nest;
 
     const REPLY: u16 = 2;
     const ADDRESSES: u16 = 1;
@@ -422,17 +423,6 @@ mod tests {
         assert_eq!(forwarded(&tables(), true), ["web"]);
         assert_eq!(forwarded(&Tables::default(), false), ["web"]);
         assert!(forwarded(&Tables::default(), true).is_empty());
-    }
-
-    fn nest(kind: u16, content: &[u8]) -> Vec<u8> {
-        let mut whole = u16::try_from(4 + content.len())
-            .unwrap()
-            .to_ne_bytes()
-            .to_vec();
-        whole.extend(kind.to_ne_bytes());
-        whole.extend(content);
-        whole.resize(whole.len().next_multiple_of(4), 0);
-        whole
     }
 
     #[test]

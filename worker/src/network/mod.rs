@@ -45,6 +45,8 @@ pub use kernel::own_addrs::{is_engine_device, own_addresses};
 pub use reconciler::{run_reconciler, tear_down_networks};
 pub use wireguard::Keys;
 
+#[cfg(test)]
+pub(crate) use self::kernel::conntrack::encode_attribute;
 pub(crate) use self::kernel::conntrack::{nested_attribute, netlink_dump, reply_source};
 pub(crate) use self::kernel::namespace;
 pub(crate) use self::plan::service::protocol_number;

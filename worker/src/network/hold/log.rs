@@ -13,7 +13,9 @@ use nix::sys::socket::{
 };
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::{build_message, find_attribute, parse_messages};
+use crate::network::kernel::conntrack::{
+    build_message, encode_attribute, find_attribute, parse_messages,
+};
 use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_and_drop_statement};
 
 /// Size of the buffer for one read from the netlink socket; larger than any message.
@@ -137,14 +139,6 @@ impl PacketLog {
             }
         }
     }
-}
-
-fn encode_attribute(kind: u16, content: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + content.len()).unwrap_or(0);
-    let mut whole = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
-    whole.extend(content);
-    whole.resize(whole.len().next_multiple_of(4), 0);
-    whole
 }
 
 fn build_config_request(attributes: &[u8]) -> Vec<u8> {

@@ -221,6 +221,15 @@ pub fn build_message(kind: u16, flags: u16, family: u8, id: u16, attributes: &[u
     message
 }
 
+/// Encodes a netlink attribute, with its padding.
+pub fn encode_attribute(kind: u16, content: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(4 + content.len()).unwrap_or(0);
+    let mut whole = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
+    whole.extend(content);
+    whole.resize(whole.len().next_multiple_of(4), 0);
+    whole
+}
+
 /// Returns the request that deletes a connection, if `stale` selects it.
 fn build_delete_request(
     connection: &[u8],
@@ -263,19 +272,9 @@ pub fn find_attribute(mut attributes: &[u8], wanted: u16) -> Option<(&[u8], &[u8
 
 #[cfg(test)]
 mod tests {
+    use super::encode_attribute as nest;
     use super::*;
     use crate::network::plan::nftables::{Ruleset, Table};
-
-    fn nest(kind: u16, content: &[u8]) -> Vec<u8> {
-        let mut whole = u16::try_from(4 + content.len())
-            .unwrap()
-            .to_ne_bytes()
-            .to_vec();
-        whole.extend(kind.to_ne_bytes());
-        whole.extend(content);
-        whole.resize(whole.len().next_multiple_of(4), 0);
-        whole
-    }
 
     fn tuple(kind: u16, source: [u8; 4], destination: [u8; 4]) -> Vec<u8> {
         let addresses = [nest(1, &source), nest(2, &destination)].concat();

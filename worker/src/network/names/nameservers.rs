@@ -7,6 +7,8 @@ use parking_lot::RwLock;
 use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, Assignments};
 
+use crate::runtime::container_spec;
+
 /// DNS servers by task id; tasks without any are absent.
 #[derive(Debug, Default)]
 pub struct Nameservers {
@@ -59,7 +61,7 @@ impl Nameservers {
 }
 
 fn task_servers(assignment: &Assignment) -> Option<(TaskId, Vec<SocketAddr>)> {
-    let container = assignment.spec.as_ref()?.container.as_ref()?;
+    let container = container_spec(assignment)?;
     let servers = container.dns.iter().flat_map(|dns| &dns.nameservers);
     let servers: Vec<SocketAddr> = servers.filter_map(|text| parse_server(text)).collect();
     (!servers.is_empty()).then(|| (TaskId::from(&assignment.task_id), servers))

@@ -4,6 +4,7 @@
 use skep_proto::v1::{TaskState, TaskStatus};
 
 use super::TaskMachine;
+use crate::runtime::container_spec;
 
 /// Status message during the drain period.
 const DRAINING: &str = "draining connections";
@@ -36,7 +37,7 @@ impl TaskMachine {
     /// because it never ran, is unhealthy or fenced, or was removed by the leader.
     pub(super) fn drain_deadline(&mut self, now_ns: i64) -> Option<i64> {
         let assignment = self.assignment.as_ref()?;
-        let container = assignment.spec.as_ref()?.container.as_ref()?;
+        let container = container_spec(assignment)?;
         let is_listed = !self.leaving.is_unlisted && !assignment.addresses.is_empty();
         let drain_ns = container.drain_period_ns;
         let period_ns = drain_ns.max(if is_listed { UNLISTED_NS_MAX } else { 0 });

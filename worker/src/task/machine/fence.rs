@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use skep_proto::defaults::STOP_GRACE_PERIOD_NS_DEFAULT;
 use skep_proto::v1::{Assignment, MountType, TaskState, TaskStatus};
 
-use super::{GRACE_NS_DEFAULT, KnownContainerState, TaskMachine};
-use crate::runtime::ContainerPhase;
+use super::{KnownContainerState, TaskMachine};
+use crate::runtime::{ContainerPhase, container_spec};
 
 /// Status message while a fenced container stops.
 pub(super) const STOPPING: &str = "stopping: the node lost contact with the leader";
@@ -25,8 +26,8 @@ impl TaskMachine {
     pub fn grace_period_ns(&self) -> i64 {
         self.assignment
             .as_ref()
-            .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
-            .unwrap_or(GRACE_NS_DEFAULT)
+            .and_then(|a| container_spec(a)?.stop_grace_period_ns)
+            .unwrap_or(STOP_GRACE_PERIOD_NS_DEFAULT)
             .min(self.fenced.unwrap_or(i64::MAX))
     }
 

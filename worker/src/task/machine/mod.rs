@@ -24,8 +24,6 @@ use crate::runtime::{
 use drain::DrainState;
 use outage::StatusCertainty;
 
-/// Stop grace period of a container whose spec sets none.
-const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
 /// Status message of a task that ended because its engine stopped.
 const WITH_ENGINE: &str = "stopped because Docker Engine shut down";
 /// First and longest backoff before an operation is retried.
