@@ -183,7 +183,6 @@ fn read_pem_base64(path: &Path) -> Result<String> {
 /// Writes a new file that only its owner may read.
 fn write_private_file(path: &Path, text: &str) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
-    #[cfg(unix)]
     options.mode(0o600);
     let made = options.write(true).create_new(true).open(path);
     let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
