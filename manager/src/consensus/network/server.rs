@@ -19,6 +19,7 @@ use skep_proto::v1::{
     RaftTransferResponse, RaftVoteRequest, RaftVoteResponse, SnapshotChunk,
 };
 use skep_proto::{Error, LEVEL, host};
+use tempfile::TempPath;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::clock::to_duration;
@@ -381,9 +382,10 @@ impl RaftService {
         }
         let name = format!("{}.part", rand::random::<u64>());
         let path = self.0.place.snapshot_dir().join(name);
-        let mut file = run_blocking({
-            let (path, sealer) = (path.clone(), self.0.place.sealer().clone());
-            move || EncryptedFileWriter::create(&path, &sealer)
+        let sealer = self.0.place.sealer().clone();
+        let (mut file, path) = run_blocking(move || {
+            let path = TempPath::try_from_path(path)?;
+            Ok((EncryptedFileWriter::create(&path, &sealer)?, path))
         })
         .await?;
         let mut received = 0;
@@ -399,18 +401,14 @@ impl RaftService {
         let sealer = self.0.place.sealer().clone();
         let checked = run_blocking(move || {
             file.finish()?;
-            let file = SnapshotFile::open(&path, &sealer)?;
+            let file = SnapshotFile::open_temporary(path, &sealer)?;
             let length = file.length();
             if length != total {
                 let text = format!("incomplete snapshot: received {length} of {total} bytes");
-                let _ = std::fs::remove_file(&path);
                 return Err(std::io::Error::other(text));
             }
-            let meta = file.verify().inspect_err(|_| {
-                let _ = std::fs::remove_file(&path);
-            })?;
             Ok(Snapshot {
-                meta,
+                meta: file.verify()?,
                 snapshot: file,
             })
         });

@@ -15,6 +15,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use skep_core::state::World;
 use skep_proto::Error;
 use skep_proto::v1::{RaftSnapshotHeader, Record};
+use tempfile::TempPath;
 
 use super::sealed_file::{EncryptedFile, EncryptedFileWriter, FRAME_BYTES};
 use super::{StoreCipher, StoreLocation};
@@ -35,6 +36,8 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 pub struct SnapshotFile {
     path: PathBuf,
     file: Arc<EncryptedFile>,
+    /// Removes a received file with the last clone, unless it has been renamed by then.
+    _temporary: Option<Arc<TempPath>>,
 }
 
 impl SnapshotFile {
@@ -43,6 +46,19 @@ impl SnapshotFile {
         Ok(Self {
             path: path.to_owned(),
             file: Arc::new(EncryptedFile::open(path, sealer)?),
+            _temporary: None,
+        })
+    }
+
+    /// Opens a received file, which is removed unless it gets installed.
+    pub(in crate::consensus) fn open_temporary(
+        path: TempPath,
+        sealer: &StoreCipher,
+    ) -> io::Result<Self> {
+        let opened = Self::open(&path, sealer)?;
+        Ok(Self {
+            _temporary: Some(Arc::new(path)),
+            ..opened
         })
     }
 

@@ -9,6 +9,7 @@ mod group;
 mod health;
 mod restart;
 mod sealed;
+mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::Path;
