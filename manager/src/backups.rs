@@ -12,13 +12,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use skep_core::planner::volume_backups as planner;
 use skep_core::state::{Nanos, ObjectChange, World, backup};
+use skep_proto::clock::{now_ns, to_duration};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup};
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::{now_ns, to_duration};
 pub use crate::compat::backups::*;
 use crate::control;
 use crate::identity::write_request_with_id;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_core::state::World;
+use skep_proto::clock::to_duration;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, MountType, Node, NodeState, Task, end_manager_request};
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::clock::to_duration;
 use crate::control;
 use crate::manager::{FailureMode, NetworkPartition};
 use crate::seam::StateReader;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
+use skep_proto::clock::now_ns;
 use skep_proto::transport::{HTTP_SERVER_NAME, HttpServer, Peer, TlsConnection, host_without_port};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::now_ns;
 use crate::identity::RootAuthority;
 use crate::seam::StateReader;
 

@@ -9,7 +9,6 @@ pub mod audit;
 mod autolock;
 pub mod backups;
 mod bootstrap;
-mod clock;
 mod compat;
 pub mod consensus;
 pub mod control;

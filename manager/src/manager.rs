@@ -13,6 +13,7 @@ use skep_core::state::backup::cluster_backup_schedule;
 use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
 use skep_core::{level, planner};
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{AcceptOptions, Credentials, accept_by_role_on_listener};
 use skep_proto::v1::{
@@ -30,7 +31,6 @@ use crate::audit::AuditLog;
 use crate::autolock::watch_autolock_setting;
 use crate::backups::{BackupScheduler, BackupTarget, SwarmBackupDestination};
 use crate::bootstrap;
-use crate::clock::now_ns;
 pub use crate::compat::manager::*;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use skep_core::state::{AppliedTransaction, Seed, World};
 use skep_core::verbs::execute;
+use skep_proto::clock::now_ns;
 use skep_proto::v1::{Change, Outcome, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{broadcast, watch};
 
-use crate::clock::now_ns;
 use crate::seam::{Leadership, StateReader, StateWriter};
 
 /// Replicated state of a single manager, which applies writes at once. Tests set the fields to play

@@ -99,6 +99,16 @@ impl Error {
         self
     }
 
+    /// Sets the advice on what to do next, unless the error has some already.
+    #[must_use]
+    pub fn or_hint(self, hint: impl Into<String>) -> Self {
+        if self.hint.is_empty() {
+            self.hint(hint)
+        } else {
+            self
+        }
+    }
+
     /// Whether a retry, with the same or another manager, may succeed.
     pub fn is_retryable(&self) -> bool {
         self.code() == Code::Unavailable
@@ -115,3 +125,11 @@ impl std::fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+/// Formats the root cause of an error, or the error itself if it has none.
+pub fn root_cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(cause) = error.source() {
+        error = cause;
+    }
+    error.to_string()
+}

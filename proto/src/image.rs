@@ -22,10 +22,15 @@ pub fn digest(reference: &str) -> Option<&str> {
     reference.split_once('@').map(|(_, digest)| digest)
 }
 
-/// Returns the reference with a tag, which is `latest` if it has none.
-fn with_default_tag(name: &str) -> String {
+/// Returns an image reference without its digest: `nginx:1.27@sha256:…` becomes `nginx:1.27`.
+pub fn strip_digest(reference: &str) -> &str {
+    reference.split('@').next().unwrap_or(reference)
+}
+
+/// Adds the tag `latest` to a reference that has neither a tag nor a digest.
+pub fn with_default_tag(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
-    if last.contains(':') {
+    if last.contains([':', '@']) {
         name.to_owned()
     } else {
         format!("{name}:latest")
@@ -78,11 +83,11 @@ impl ResolvedImage {
             return;
         }
         let container = task.container.get_or_insert_default();
-        let name = |image: &str| image.split('@').next().unwrap_or(image).to_owned();
         let same = before.filter(|before| {
             let before = before.container.as_ref();
             before.is_some_and(|b| {
-                name(&b.image) == name(&container.image) && self.matches_container(b)
+                strip_digest(&b.image) == strip_digest(&container.image)
+                    && self.matches_container(b)
             })
         });
         if let Some(before) = same.and_then(|before| before.container.as_ref()) {

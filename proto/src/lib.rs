@@ -52,6 +52,7 @@ pub mod backup;
 pub mod base36;
 pub mod bases;
 pub mod bech32;
+pub mod clock;
 pub mod companions;
 mod compat;
 pub mod defaults;
@@ -73,6 +74,7 @@ pub mod names;
 pub mod objects;
 #[doc(hidden)]
 pub mod platform;
+pub mod ports;
 #[cfg(feature = "transport")]
 pub mod registry;
 #[cfg(feature = "transport")]

@@ -6,6 +6,7 @@ use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::Shells;
 use skep_client::{Client, Contexts, filter_term};
 use skep_compose::NAMESPACE;
+use skep_proto::clock::to_nanos;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, VolumesRequest};
 use skep_proto::{Error, Result};
@@ -116,7 +117,7 @@ fn collect_candidates<F: Future<Output = Result<Vec<String>>>>(
         return Vec::new();
     };
     let session = Session::new(Connection {
-        timeout: i64::try_from(FETCH_TIMEOUT.as_nanos()).unwrap_or(i64::MAX),
+        timeout: to_nanos(FETCH_TIMEOUT),
         ..Connection::default()
     });
     let names = async { fetch(session.client().await?).await };

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use skep_docker::json;
+use skep_proto::clock::to_duration;
 use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Event, FilterTerm, WatchRequest};
@@ -51,7 +52,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         since_ns: since_ns.unwrap_or(i64::from(past)),
         past,
     };
-    let end = left.map(|left| Instant::now() + Duration::from_nanos(left.max(0).unsigned_abs()));
+    let end = left.map(|left| Instant::now() + to_duration(left));
     let mut events = client.watch_events(watch.clone()).await?;
     loop {
         ui.flush()?;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use skep_proto::clock::to_duration;
 use skep_proto::v1::{RestartHistory, Task, TaskState};
 
 /// Returns `restarts in 20 s: failed 4 times in a row, last: …` for a task that is prepared
 /// and waits for its start time; `before` is the previous task in its slot.
 pub fn describe_restart_delay(task: &Task, before: Option<&Task>, now_ns: i64) -> Option<String> {
-    let wait = u64::try_from(task.start_at_ns.saturating_sub(now_ns)).ok()?;
-    let wait = Duration::from_nanos(wait);
+    let wait = to_duration(task.start_at_ns.saturating_sub(now_ns));
     if task.desired() != TaskState::Ready || wait.is_zero() {
         return None;
     }

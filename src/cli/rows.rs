@@ -6,6 +6,7 @@ use skep_client::{Client, task_error};
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::human;
+use skep_proto::image::strip_digest;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PortConfig, PortMode, Service, Task, TaskState};
@@ -154,7 +155,7 @@ impl TaskListFormat {
                 if self.no_trunc {
                     image
                 } else {
-                    strip_digest(&image)
+                    strip_digest(&image).to_owned()
                 },
                 if self.no_resolve {
                     task.node_id.clone()
@@ -268,11 +269,6 @@ pub fn capitalize(word: &str) -> String {
         .next()
         .map(|first| first.to_uppercase().chain(chars).collect())
         .unwrap_or_default()
-}
-
-/// Removes the digest: `nginx:1.27@sha256:…` becomes `nginx:1.27`.
-pub fn strip_digest(image: &str) -> String {
-    image.split('@').next().unwrap_or(image).to_owned()
 }
 
 /// Whether `image` is `name`, with or without a digest.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use skep_client::{Client, ConnectTarget, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
+use skep_proto::clock::to_duration;
 use skep_proto::{Error, Result};
 
 use super::parse;
@@ -42,7 +43,7 @@ impl Session {
 
     /// Returns the request timeout.
     pub fn timeout(&self) -> Duration {
-        Duration::from_nanos(u64::try_from(self.connection.timeout).unwrap_or(0))
+        to_duration(self.connection.timeout)
     }
 
     /// Whether the command line has `--context`.

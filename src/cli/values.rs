@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use skep_compose::{FileSource, LocalFileSystem, text};
+use skep_proto::clock::to_duration;
 use skep_proto::{Error, human};
 
 use super::{CommandError, parse};
@@ -13,9 +14,7 @@ use super::{CommandError, parse};
 /// Parses a duration such as `1m30s`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     // The parser refuses negative values.
-    Ok(Duration::from_nanos(
-        parse::parse_duration_ns(text)?.unsigned_abs(),
-    ))
+    parse::parse_duration_ns(text).map(to_duration)
 }
 
 /// Parses the value of a flag such as `--since`, if it was given, into Unix nanoseconds.

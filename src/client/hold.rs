@@ -4,6 +4,7 @@ mod copy_guard;
 
 use std::time::{Duration, Instant};
 
+use skep_proto::clock::to_nanos;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HoldSlot, VolumeUse};
 use skep_proto::{Error, Result};
@@ -60,7 +61,7 @@ impl<'a> SlotHolds<'a> {
 
     async fn send_hold_request(&self, slot: &HoldSlot, hold: Duration, renew: bool) -> Result<()> {
         let hold = HoldSlot {
-            for_ns: i64::try_from(hold.as_nanos()).unwrap_or(i64::MAX),
+            for_ns: to_nanos(hold),
             renew,
             ..slot.clone()
         };

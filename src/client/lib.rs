@@ -61,6 +61,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::clock::to_nanos;
 use skep_proto::transport::{Credentials, DelegatedCaller};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::images_client::ImagesClient;
@@ -195,7 +196,7 @@ impl Client {
         }
         let mut request = tonic::Request::new(IssueOperatorRequest {
             name: name.to_owned(),
-            valid_for_ns: i64::try_from(valid_for.as_nanos()).unwrap_or(i64::MAX),
+            valid_for_ns: to_nanos(valid_for),
             ..IssueOperatorRequest::default()
         });
         request.set_timeout(self.timeout);
@@ -262,11 +263,7 @@ impl Client {
             let pause = delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.75));
             if deadline.saturating_duration_since(Instant::now()) <= pause {
                 let hint = "the swarm may have lost its quorum; check skep info";
-                return Err(if error.hint.is_empty() {
-                    error.hint(hint)
-                } else {
-                    error
-                });
+                return Err(error.or_hint(hint));
             }
             self.current.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(pause).await;

@@ -288,9 +288,7 @@ impl Loader<'_> {
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
-                .map_err(|e| {
-                    with_default_hint(e, format!("the file is included at {}", include.at))
-                })?;
+                .map_err(|e| e.or_hint(format!("the file is included at {}", include.at)))?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
                 sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
@@ -420,9 +418,9 @@ impl Loader<'_> {
             None => (tree, path),
             Some(file) => {
                 other_path = PathBuf::from(file);
-                other = self.load_base_file(&other_path, scope).map_err(|e| {
-                    with_default_hint(e, format!("the service is extended at {}", extends.at))
-                })?;
+                other = self
+                    .load_base_file(&other_path, scope)
+                    .map_err(|e| e.or_hint(format!("the service is extended at {}", extends.at)))?;
                 (&other, other_path.as_path())
             }
         };
@@ -470,14 +468,5 @@ fn escape_dollars(node: &mut Node) {
         Value::Seq(items) => items.iter_mut().for_each(escape_dollars),
         Value::Map(entries) => entries.values_mut().for_each(escape_dollars),
         Value::Null | Value::Plain(_) => {}
-    }
-}
-
-/// Sets a hint on an error that has none.
-fn with_default_hint(error: Error, hint: String) -> Error {
-    if error.hint.is_empty() {
-        error.hint(hint)
-    } else {
-        error
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use skep_client::filter_term;
+use skep_proto::clock::to_nanos;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, Node, NodeState, Reachability, Task, end_manager_request};
 use skep_proto::{Error, Result};
@@ -158,7 +159,7 @@ impl HostDrill {
     async fn isolate_node(&self, duration: Duration) -> Result<()> {
         let cut = EndManagerRequest {
             mode: end_manager_request::Mode::Cut.into(),
-            cut_for_ns: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),
+            cut_for_ns: to_nanos(duration),
             // A leader of an older version ignores the node and would cut itself off, but for this.
             term: u64::MAX,
             isolate_node_number: self.node.number,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_client::filter_term;
+use skep_proto::clock::to_nanos;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndManagerRequest, Kind, Node, NodeState, Reachability, RemoveService, Task, TaskState,
@@ -245,7 +246,7 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
     };
     let request = EndManagerRequest {
         mode: mode.into(),
-        cut_for_ns: i64::try_from(options.cut_for.as_nanos()).unwrap_or(i64::MAX),
+        cut_for_ns: to_nanos(options.cut_for),
         term,
         ..EndManagerRequest::default()
     };

@@ -15,11 +15,10 @@ mod windows_console;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use skep_client::terms::Terminology;
-use skep_proto::Error;
+use skep_proto::{Error, clock};
 
 use plain::escape_control_chars;
 pub use progress::Progress;
@@ -109,12 +108,7 @@ impl Ui {
 
     /// Returns the current time, Unix nanoseconds.
     pub fn now_ns(&self) -> i64 {
-        self.fixed_now_ns.unwrap_or_else(|| {
-            let since = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
-            i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-        })
+        self.fixed_now_ns.unwrap_or_else(clock::now_ns)
     }
 
     /// Returns the terminal width in columns; `None` if stdout is not a terminal.

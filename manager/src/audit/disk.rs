@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::unistd::{Uid, User};
 use prost::Message as _;
+use skep_proto::clock::now_ns;
 use skep_proto::host;
 use skep_proto::v1::AuditRecord;
 use skep_proto::{Error, Result};
 use tokio::sync::{broadcast, mpsc};
 
 use super::WriterMessage;
-use crate::clock::now_ns;
 
 /// Limits of the log on disk.
 #[derive(Debug, Clone, Copy)]

@@ -9,6 +9,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::VoteRequest;
+use skep_proto::clock::to_nanos;
 use skep_proto::v1::{
     RaftAddMemberRequest, RaftHelloRequest, RaftRemoveMemberRequest, RaftStepDownRequest,
 };
@@ -19,7 +20,6 @@ use super::core::{ConsensusCore, consensus_stopped_error};
 use super::health::matched_log_id;
 use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftGroupMembership, RaftId, TypeConfig, Vote};
-use crate::clock::to_nanos;
 use crate::seam::Leader;
 
 /// Timeout for connecting back to a joining manager at its own address.

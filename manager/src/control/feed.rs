@@ -5,11 +5,11 @@ use std::sync::Arc;
 use skep_core::read::{FilterableEvent, leader_events};
 use skep_core::state::AppliedTransaction;
 use skep_proto::Result;
+use skep_proto::clock::now_ns;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
 use super::stream::shutdown_error;
-use crate::clock::now_ns;
 use crate::seam::{Leadership, StateReader};
 
 /// One subscription to the feed.

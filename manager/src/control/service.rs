@@ -12,6 +12,7 @@ use skep_core::read::{self, LiveManagerStatus};
 use skep_core::rights::WriteAction;
 use skep_core::state::{World, cluster};
 use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::clock::now_ns;
 use skep_proto::transport::RequestOrigin;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::control_server::{Control, ControlServer};
@@ -41,7 +42,6 @@ use super::stream::{StreamTerminator, stream_until_terminated};
 use super::watch::EventWatcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, AuditRecordFilter};
-use crate::clock::now_ns;
 use crate::seam::{Leadership, RpcResult};
 
 /// Maximum request size, in bytes; a proposal has a lower limit of its own.

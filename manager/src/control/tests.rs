@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use skep_core::state::{AppliedTransaction, World};
 use skep_core::testing::spec;
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, PeerRole, accept, dial};
 use skep_proto::v1::control_client::ControlClient;
@@ -26,7 +27,6 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 use super::*;
 use crate::audit::AuditLog;
-use crate::clock::now_ns;
 use crate::identity::{
     BootstrapOptions, BootstrappedSwarm, Csr, RootAuthority, Subject, bootstrap_swarm,
 };

@@ -10,12 +10,12 @@ use futures_util::stream::{self, Stream};
 use skep_core::read::{EventFilter, FilterableEvent};
 use skep_core::state::AppliedTransaction;
 use skep_proto::Result;
+use skep_proto::clock::now_ns;
 use skep_proto::v1::{Event, WatchRequest};
 
 use super::backlog::WatcherBacklog;
 use super::feed::{ChangeFeed, ChangeFeedItem};
 use super::history::EventHistory;
-use crate::clock::now_ns;
 use crate::seam::StateReader;
 
 /// One watcher's subscription, filter and position.

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use skep_proto::clock::to_duration;
 use skep_proto::v1::Hello;
 use skep_proto::{Code, Error};
 
 use super::leadership_term::LeadershipTerm;
 use super::node_registry::{NodeEntry, Session};
-use crate::clock::to_duration;
 
 /// Timeout for the answer to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
+pub use skep_proto::transport::{BUSY_METADATA, LEADER_METADATA};
 use skep_proto::{Code, Error};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
 use crate::seam::{Leader, Leadership};
-
-/// Metadata key of a refusal: `host:port` of the current leader.
-pub const LEADER_METADATA: &str = "skep-leader";
-
-/// Metadata key of a refusal: milliseconds to wait before reconnecting.
-pub const BUSY_METADATA: &str = "skep-back-in-ms";
 
 /// Pause between the calls of a worker that is denied a session.
 const DENIED_PAUSE: Duration = Duration::from_secs(2);

@@ -3,12 +3,12 @@
 use futures_util::future::BoxFuture;
 use skep_proto::Result;
 use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::clock::now_ns;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
 use super::leader_forwarding::{LeaderLocation, await_leader_response};
 use super::leadership_term::LeadershipTerm;
-use crate::clock::now_ns;
 use crate::control::LoadMetricsProvider;
 use crate::metrics::{Store, query_load};
 use crate::seam::new_forwarded_request;

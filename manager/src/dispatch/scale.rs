@@ -11,6 +11,7 @@ use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
+use skep_proto::clock::now_ns;
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -20,7 +21,6 @@ use skep_proto::v1::{
 
 use super::connection_counts::ConnectionCounts;
 use super::leadership_term::LeadershipTerm;
-use crate::clock::now_ns;
 use crate::metrics::{ConnectionStats, Store, time_slot};
 use crate::prometheus;
 

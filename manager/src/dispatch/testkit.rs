@@ -325,7 +325,7 @@ pub struct TestCa(RootAuthority);
 
 impl TestCa {
     pub fn new() -> Self {
-        Self(RootAuthority::generate(crate::clock::now_ns()).unwrap())
+        Self(RootAuthority::generate(skep_proto::clock::now_ns()).unwrap())
     }
 
     pub fn credentials(&self, node_id: &str, role: PeerRole) -> Credentials {
@@ -339,7 +339,7 @@ impl TestCa {
             role,
             cluster_id: CLUSTER.to_owned(),
         };
-        let now_ns = crate::clock::now_ns();
+        let now_ns = skep_proto::clock::now_ns();
         let cert = self
             .0
             .sign(&csr, &subject, now_ns, now_ns + DAY_NS)

@@ -5,13 +5,13 @@
 use skep_core::rights::{ContextIdentity, Rights};
 use skep_core::state::{Nanos, World};
 use skep_proto::access::find_method;
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Caller, ExpiredCertificate, Peer, PeerRole, caller};
 use skep_proto::v1::{Cluster, ContextRole, Node, Role};
 use skep_proto::{Code, Error, Result};
 
 use super::{next_certificate_role, trusted_roots_digest};
-use crate::clock::now_ns;
 pub use crate::compat::identity_authorize::*;
 
 /// Maximum difference between the clocks of managers, for the age of certificates.

@@ -10,6 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use skep_proto::clock::{now_ns, to_duration};
 use skep_proto::objects::Identified;
 use skep_proto::token::root_digest;
 use skep_proto::transport::{CERT_BACKDATE_NS, HTTP_SERVER_NAME, PeerRole};
@@ -17,8 +18,6 @@ use skep_proto::v1::{Cluster, IssueResponse, Role, RootCa};
 use skep_proto::{Error, Result, seal};
 use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
-
-use crate::clock::{now_ns, to_duration};
 
 /// Common name of the root, and an additional DNS name in managers' certificates.
 pub const ROOT_NAME: &str = "swarm-ca";
@@ -430,7 +429,7 @@ mod tests {
 
     #[test]
     fn subject_claimed_in_csr_is_ignored() {
-        let now = crate::clock::now_ns();
+        let now = skep_proto::clock::now_ns();
         let authority = RootAuthority::generate(now).unwrap();
         let (key, csr) = request();
         let pem = authority
@@ -459,7 +458,7 @@ mod tests {
 
     #[test]
     fn root_ca_round_trips_and_still_signs() {
-        let now = crate::clock::now_ns();
+        let now = skep_proto::clock::now_ns();
         let made = RootAuthority::generate(now).unwrap();
         let read = RootAuthority::from_root_ca(made.root_ca()).unwrap();
         assert_eq!(read.root_ca().digest, root_digest(&read.root_ca().cert_pem));

@@ -1,6 +1,7 @@
 //! Founds a swarm: creates its root, its join tokens and its first node.
 
 use skep_core::state::cluster::{HEARTBEAT_PERIOD_NS_DEFAULT, NAME, TASK_HISTORY_LIMIT_DEFAULT};
+use skep_proto::clock::now_ns;
 use skep_proto::token::root_digest;
 use skep_proto::transport::PeerRole;
 use skep_proto::v1::{
@@ -13,7 +14,6 @@ use super::ca::{RootAuthority, Subject, generate_key_and_csr};
 use super::random::{generate_join_token, random_id, write_request_with_id};
 use super::restore::FirstManagerOptions;
 use super::{CERT_EXPIRY_NS, cert_expiry_ns};
-use crate::clock::now_ns;
 pub use crate::compat::identity_found::*;
 
 /// Settings for a new swarm and its first node.
@@ -196,7 +196,7 @@ mod tests {
             node.cert_trust,
             super::super::trusted_roots_digest(&cluster)
         );
-        let lives_ns = node.cert_not_after_ns - crate::clock::now_ns();
+        let lives_ns = node.cert_not_after_ns - skep_proto::clock::now_ns();
         assert!((lives_ns - CERT_EXPIRY_NS).abs() < 60_000_000_000);
     }
 }

@@ -1,13 +1,13 @@
 //! Client certificates for people and scripts that connect to managers remotely: contexts.
 
 use skep_core::verbs::contexts::{VALID_FOR_NS_MAX, validate};
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::transport::PeerRole;
 use skep_proto::v1::{Cluster, ContextGrant, ContextRole, IssueOperatorRequest};
 use skep_proto::{Error, Result};
 
 use super::ca::{RootAuthority, Subject, generate_key_and_csr, require_root_ca};
-use crate::clock::now_ns;
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// Default lifetime of a context's certificate: a year.

@@ -3,6 +3,7 @@
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_core::verbs::{restored_world, was_manager};
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, BackupHead, ManagerStatus, NodeDescription};
 use skep_proto::{Error, Result};
@@ -10,7 +11,6 @@ use skep_proto::{Error, Result};
 use super::ca::RootAuthority;
 use super::found::create_first_manager;
 use super::{cert_expiry_ns, trusted_roots_digest};
-use crate::clock::now_ns;
 
 /// Settings for the host that is a swarm's only manager.
 #[derive(Debug, Clone, Default)]

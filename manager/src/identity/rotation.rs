@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use skep_core::state::cluster::LABELLED_TOKENS_MAX;
 use skep_core::state::{ObjectChange, World};
+use skep_proto::clock::now_ns;
 use skep_proto::v1::{Cluster, JoinTokens, RootCa, RotateRootCa, write_request::Verb};
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,6 @@ use super::ca::{RootAuthority, require_root_ca};
 use super::own_root::{is_same_certificate, parse_custom_root};
 use super::random::{generate_join_token, generate_token_secret, write_request_with_id};
 use super::trusted_roots_digest;
-use crate::clock::now_ns;
 use crate::seam::{StateReader, StateWriter, wait_for_change};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use skep_core::state::World;
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{IssueResponse, Role};
 use skep_proto::{Error, Result};
 
 use super::ca::{Csr, issue_node_certificate};
 use super::{cert_expiry_ns, next_certificate_role};
-use crate::clock::now_ns;
 
 /// Maximum lifetime of a certificate that the swarm does not record. Shorter than the time for which a
 /// removed node is refused after the end of its last recorded certificate.

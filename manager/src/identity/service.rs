@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_core::state::World;
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Caller, ExpiredCertificate, PeerRole, caller};
 use skep_proto::v1::identity_server::{Identity, IdentityServer};
@@ -24,7 +25,6 @@ use super::ca::{Csr, issue_node_certificate, require_root_ca};
 use super::random::write_request_with_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, next_certificate_role, register, trusted_roots_digest};
-use crate::clock::now_ns;
 use crate::seam::{RpcResult, StateReader, StateWriter};
 
 /// Maximum message size: a token, a signing request and a description.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use skep_core::planner::follow_image::{LookupResult, LookupSchedule, TagLookup, TrackedTag};
 use skep_core::state::Nanos;
+use skep_proto::clock::to_nanos;
 use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditRecord, FollowImage, ResolveImageRequest, ResolvedImage};
@@ -18,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use super::registry::{LookupError, RegistryClient, is_on_docker_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
-use crate::clock::to_nanos;
 use crate::seam::{Leadership, StateWriter, write_request_in_term};
 
 /// Pause between two passes over the services that follow a tag.

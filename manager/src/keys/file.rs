@@ -9,12 +9,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+use skep_proto::clock::now_ns;
 use skep_proto::seal::{KEY_BYTES, Key, format_key_id};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, LEVEL, Result};
 
 use super::{DataKeys, KeyState, LoadedKeys, LockedKeys, ManagerKeys};
-use crate::clock::now_ns;
 
 /// Mode of the key file: readable by root only.
 const MODE: u32 = 0o600;

@@ -9,9 +9,8 @@
 use std::time::{Duration, Instant};
 
 use skep_core::state::{Nanos, World};
+use skep_proto::clock::{now_ns, to_nanos};
 use skep_proto::objects::Identified;
-
-use crate::clock::{now_ns, to_nanos};
 
 /// Maximum difference from the host's clock that is corrected at once and not logged.
 const SKEW_NS_MAX: Nanos = 5_000_000_000;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use prost::Message;
 use skep_core::planner::Planner;
 use skep_core::state::{Nanos, Seed, World};
+use skep_proto::clock::to_duration;
 use skep_proto::v1::{Change, TimeShift, Transaction, change};
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -13,7 +14,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::batch::Batch;
 use super::clock::Clock;
 use super::{QueuedWrite, TransactionCommitter, WriteOutcome};
-use crate::clock::to_duration;
 use crate::seam::{Leadership, StateReader};
 
 /// Maximum size of one entry's changes, in bytes; below the limit of consensus. A larger decision

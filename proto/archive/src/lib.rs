@@ -105,7 +105,7 @@ impl<R> BoundedTarReader<R> {
             }
             MetadataPart::Holes => {
                 let mut list = GnuExtSparseHeader::new();
-                copy_into_block(list.as_mut_bytes(), content);
+                copy_truncated(list.as_mut_bytes(), content);
                 let is_empty = |part: &&tar::GnuSparseHeader| {
                     !part.is_empty() && part.length().is_ok_and(|length| length == 0)
                 };
@@ -128,7 +128,7 @@ impl<R> BoundedTarReader<R> {
 
     fn parse_header(&mut self, content: &[u8]) -> io::Result<()> {
         let mut header = Header::new_old();
-        copy_into_block(header.as_mut_bytes(), content);
+        copy_truncated(header.as_mut_bytes(), content);
         let is_end = content.iter().all(|byte| *byte == 0);
         // Where the size cannot be read, the archive is refused by the one who reads it.
         let Some(size) = header.entry_size().ok().filter(|_| !is_end) else {
@@ -188,8 +188,9 @@ impl<R: Read> Read for BoundedTarReader<R> {
     }
 }
 
-fn copy_into_block(block: &mut [u8], content: &[u8]) {
-    for (to, from) in block.iter_mut().zip(content) {
+/// Copies as much of `content` as fits into a block of an archive, or into a field of a header.
+pub fn copy_truncated(into: &mut [u8], content: &[u8]) {
+    for (to, from) in into.iter_mut().zip(content) {
         *to = *from;
     }
 }

@@ -1,4 +1,4 @@
-//! Manager addresses, and gRPC metadata of forwarded calls.
+//! Manager addresses, and the gRPC metadata of forwarded calls and refused sessions.
 
 use std::net::IpAddr;
 
@@ -8,6 +8,12 @@ pub const DEFAULT_PORT: u16 = 2377;
 /// Metadata key of a call that a manager forwards to the leader for a
 /// caller that it has authenticated. Trusted only if a manager sends it.
 pub const FORWARDED_METADATA: &str = "skep-forwarded";
+
+/// Metadata key of a refused session: `host:port` of the current leader.
+pub const LEADER_METADATA: &str = "skep-leader";
+
+/// Metadata key of a refused session: milliseconds to wait before reconnecting.
+pub const BUSY_METADATA: &str = "skep-back-in-ms";
 
 /// Adds [`DEFAULT_PORT`] to an address without a port: `host` becomes
 /// `host:2377`, an IPv6 address gets its brackets, and `host:port` is unchanged.

@@ -17,6 +17,7 @@ use tower::service_fn;
 use super::clock_skew::ServerVerifier;
 use super::credentials::{CredentialError, Credentials, root_store};
 use super::peer::PeerRole;
+use crate::error::root_cause;
 use crate::host::{self, Stream};
 use crate::{Error, Result};
 
@@ -159,14 +160,6 @@ pub fn dial_lazy(addr: &str, trust: &ClientTlsMode, options: &DialOptions) -> Ch
     let connector = Connector::new(addr, trust, options);
     build_endpoint(options)
         .connect_with_connector_lazy(service_fn(move |_: Uri| connector.clone().open()))
-}
-
-/// Formats the root cause of an error, or the error itself if it has none.
-fn root_cause(mut error: &dyn std::error::Error) -> String {
-    while let Some(cause) = error.source() {
-        error = cause;
-    }
-    error.to_string()
 }
 
 /// Verifier that accepts any certificate. Only for fetching a root

@@ -12,6 +12,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::clock_skew::ClientVerifier;
 use super::credentials::{parse_certificates, root_store};
 use super::peer::{CERT_BACKDATE_NS, Peer, validity_ns};
+use crate::clock::to_duration;
 use crate::{Error, Result};
 
 /// Start of everything that is signed as such a proof, so that it proves nothing else.
@@ -47,8 +48,7 @@ impl ExpiredCertificate {
             .ok_or_else(|| refused(&"the certificate has no node id, role or cluster id"))?;
         let roots = root_store(roots).map_err(|e| refused(&e))?;
         // As of its last second, because it was good until then.
-        let last = Duration::from_nanos(u64::try_from(until_ns).unwrap_or(0));
-        let last = last.saturating_sub(Duration::from_secs(1));
+        let last = to_duration(until_ns).saturating_sub(Duration::from_secs(1));
         ClientVerifier::from_roots(Arc::new(roots))
             .map_err(|e| refused(&e))?
             .verify_client_cert(leaf, issuers, UnixTime::since_unix_epoch(last))

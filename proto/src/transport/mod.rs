@@ -23,7 +23,9 @@ mod tests;
 
 pub use crate::compat::transport::*;
 pub use crate::host::socket::{TASK_SOURCE_PORTS, configure_tcp_socket, listen};
-pub use addr::{DEFAULT_PORT, FORWARDED_METADATA, with_default_port};
+pub use addr::{
+    BUSY_METADATA, DEFAULT_PORT, FORWARDED_METADATA, LEADER_METADATA, with_default_port,
+};
 pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
 pub use dial::{ClientTlsMode, DialOptions, dial, dial_lazy};

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_client::{Client, filter_term};
+use skep_proto::clock::to_duration;
 use skep_proto::human;
 use skep_proto::v1::{Event, Node, Service, Task, WatchRequest};
 use skep_proto::{Code, Error, Result};
@@ -422,7 +423,7 @@ fn abort_wait(exit: Exit, error: Error) -> Option<CommandResult> {
 fn extra_monitor_period(service: &Service) -> Duration {
     let spec = service.spec.as_ref();
     let ns = spec.map_or(0, |spec| spec.update_monitor_period_ns(None));
-    Duration::from_nanos(u64::try_from(ns).unwrap_or(0)).saturating_sub(DEFAULT_MONITOR)
+    to_duration(ns).saturating_sub(DEFAULT_MONITOR)
 }
 
 /// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
@@ -440,9 +441,7 @@ fn monitor_period(service: &Service, view: &ServiceProgress) -> Duration {
         }
     });
     let ns = config.and_then(|c| c.monitor_ns).filter(|ns| *ns > 0);
-    ns.map_or(DEFAULT_MONITOR, |ns| {
-        Duration::from_nanos(ns.unsigned_abs())
-    })
+    ns.map_or(DEFAULT_MONITOR, to_duration)
 }
 
 /// Adds the scheduler's explanation to an error about tasks without a node.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::human;
+use skep_proto::image::strip_digest;
 use skep_proto::v1::{HeldImage, NodeImages};
 
 use super::{list_node_images, short_image_id};
@@ -50,7 +51,7 @@ fn display_names(image: &HeldImage) -> Vec<String> {
     if !image.names.is_empty() {
         return image.names.clone();
     }
-    let repository = image.digests.first().and_then(|d| d.split('@').next());
+    let repository = image.digests.first().map(|d| strip_digest(d));
     vec![format!("{}:<none>", repository.unwrap_or("<none>"))]
 }
 

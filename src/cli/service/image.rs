@@ -3,11 +3,11 @@
 
 use skep_client::Client;
 use skep_compose::Build;
+use skep_proto::image::strip_digest;
 use skep_proto::v1::{ContainerSpec, ResolveImageRequest, ResolvedImage, TaskSpec};
 use skep_proto::{Code, Error, Result};
 
 use super::build::build_image;
-use crate::cli::rows::strip_digest;
 use crate::ui::Ui;
 
 /// Flags for image resolution.
@@ -58,7 +58,7 @@ impl ImagePinningFlags {
             return Ok(());
         }
         if let Some(context) = &self.build {
-            container.image = strip_digest(&container.image);
+            container.image = strip_digest(&container.image).to_owned();
             let what = Build {
                 context: context.clone(),
                 ..Build::default()

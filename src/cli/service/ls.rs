@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use skep_client::Client;
 use skep_proto::Result;
 use skep_proto::human;
+use skep_proto::image::strip_digest;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, PortMode, Service, Task, TaskState};
 
-use crate::cli::rows::{format_ports, short_id, strip_digest};
+use crate::cli::rows::{format_ports, short_id};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::Table;
 use crate::ui::Ui;
@@ -106,7 +107,7 @@ fn render_service_table(
         })
         .visible("Image", "IMAGE", |s| {
             let container = s.spec.as_ref().and_then(|spec| spec.container());
-            strip_digest(container.map_or("", |c| c.image.as_str()))
+            strip_digest(container.map_or("", |c| c.image.as_str())).to_owned()
         })
         .visible("Ports", "PORTS", |s| {
             format_ports(s.published_ports(), PortMode::Ingress)

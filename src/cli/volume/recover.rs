@@ -22,7 +22,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
 
-use super::restore::{RestoreTarget, upload_backup, with_default_hint};
+use super::restore::{RestoreTarget, upload_backup};
 use crate::backup::{BackupInput, DecryptedContent, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion, if_found};
@@ -169,7 +169,7 @@ async fn restore_backup_to_node(
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
     let hint = format!("volume {name} was not recovered; you can run the command again");
-    written.map_err(|error| with_default_hint(error, hint))?;
+    written.map_err(|error| error.or_hint(hint))?;
     Ok(target.node_id)
 }
 

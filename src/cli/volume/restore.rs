@@ -86,7 +86,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let ended = guard.after_copy(stderr_writer(ui)).await;
     let hint = format!("volume {} is unchanged", target.name);
-    let bytes = written.map_err(|error| with_default_hint(error, hint))?;
+    let bytes = written.map_err(|error| error.or_hint(hint))?;
     ended?;
     if !args.quiet {
         ui.status(&format!(
@@ -97,15 +97,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     Ok(())
-}
-
-/// Adds a hint to an error that has none.
-pub(super) fn with_default_hint(error: Error, hint: String) -> Error {
-    if error.hint.is_empty() {
-        error.hint(hint)
-    } else {
-        error
-    }
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.

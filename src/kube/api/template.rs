@@ -2,16 +2,11 @@
 //! through Kubernetes' API. It has the usual fields only.
 
 use serde_json::{Value, json};
-use skep_proto::image::tracked_tag;
+use skep_proto::image::{strip_digest, tracked_tag};
 use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, TaskSpec};
 
 use crate::json::{null_if_empty, object_without_nulls, set_field};
 use crate::str_at;
-
-/// Returns an image's name without its digest.
-pub(super) fn strip_digest(name: &str) -> &str {
-    name.split('@').next().unwrap_or(name)
-}
 
 /// Gives the containers of a pod template the images that the task has.
 pub(super) fn copy_images_from_task(template: &mut Value, task: &TaskSpec) {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::{FutureExt, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
+use skep_proto::clock::to_duration;
 use skep_proto::v1::{Event, Kind, WatchRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -201,8 +202,8 @@ impl Watch {
         let client = self.router.client();
         let state = self.selected.read_state(version, client).await?;
         self.next_change = next_pod_available_time(self.selected.kind.kind, &state).map(|at_ns| {
-            let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
-            Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
+            let left = to_duration(at_ns.saturating_sub(state.read_at_ns));
+            Instant::now() + left.min(DURATION_MAX)
         });
         let items = self.selected.matching_objects(&state);
         let now = build_snapshot(&items);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, setns};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE};
+use skep_proto::clock::to_nanos;
 use skep_proto::v1::{Way, WayTried, WaysTried};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -81,7 +82,7 @@ fn run_check(way: &Way, resolver: Option<IpAddr>) -> WayTried {
         .map(|()| Vec::new()),
     };
     let mut tried = WayTried {
-        took_ns: i64::try_from(start.elapsed().as_nanos()).unwrap_or(i64::MAX),
+        took_ns: to_nanos(start.elapsed()),
         ..WayTried::default()
     };
     match found {

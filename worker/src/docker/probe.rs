@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use skep_proto::clock::to_duration;
 use skep_proto::v1::HealthCheck;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
 use tokio::net::TcpStream;
@@ -17,7 +18,6 @@ use tokio::sync::broadcast;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::port;
-use crate::clock::duration_from_ns;
 use crate::runtime::{ContainerDetails, ContainerPhase, Health};
 
 /// Label of a container with its check.
@@ -75,7 +75,7 @@ impl PortCheck {
 
     /// Makes the check once. An error says what was wrong.
     async fn run_once(&self, pid: i64) -> Result<(), String> {
-        let timeout = duration_from_ns(self.timeout_ns);
+        let timeout = to_duration(self.timeout_ns);
         let checked = async {
             let stream = port::connect(pid, self.port).await;
             let stream = stream.map_err(|error| error.to_string())?;
@@ -130,7 +130,7 @@ impl CheckHistory {
     /// then.
     fn record_result(&mut self, check: &PortCheck, has_passed: bool, age: Duration) -> Health {
         let patience = check.interval_ns.saturating_mul(check.retries);
-        let patience = duration_from_ns(check.start_period_ns.saturating_add(patience));
+        let patience = to_duration(check.start_period_ns.saturating_add(patience));
         self.failures = if has_passed { 0 } else { self.failures + 1 };
         self.has_passed |= has_passed;
         if self.has_passed && self.failures < check.retries {
@@ -143,7 +143,7 @@ impl CheckHistory {
     }
 
     fn next_delay(&self, check: &PortCheck, age: Duration) -> Duration {
-        let interval = duration_from_ns(check.interval_ns);
+        let interval = to_duration(check.interval_ns);
         if self.has_passed {
             interval
         } else {

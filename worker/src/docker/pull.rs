@@ -11,6 +11,7 @@ use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
+use skep_proto::image::with_default_tag;
 use skep_proto::registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -106,6 +107,7 @@ async fn pull_once(
 ) -> Result<()> {
     let docker = client.docker().await?;
     let options = CreateImageOptionsBuilder::default()
+        // Without a tag, the engine would pull every tag.
         .from_image(&with_default_tag(image))
         .build();
     let given = credentials.is_some();
@@ -176,16 +178,6 @@ fn pull_failure_hint(image: &str, given: bool, why: &str) -> String {
         "{what}: run {} on the client machine, then skep service update --with-registry-auth",
         login.trim_end()
     )
-}
-
-/// Adds the tag `latest` to a name without one, for which the engine would pull every tag.
-fn with_default_tag(image: &str) -> String {
-    let last = image.rsplit('/').next().unwrap_or(image);
-    if last.contains(':') || last.contains('@') {
-        image.to_owned()
-    } else {
-        format!("{image}:latest")
-    }
 }
 
 /// Progress of the layers of an image pull.

@@ -9,6 +9,7 @@ use bollard::models::{ContainerInspectResponse, ContainerSummary, SystemInfo};
 use bollard::query_parameters::ListContainersOptions;
 use bollard::{API_DEFAULT_VERSION, Docker};
 use skep_proto::engine_socket::resolve_engine_socket;
+use skep_proto::error::root_cause;
 use tokio::sync::Mutex;
 
 use super::ASK_TIMEOUT;
@@ -210,13 +211,6 @@ impl Client {
             _ => RuntimeError::Refused(message),
         }
     }
-}
-
-fn root_cause(mut error: &dyn std::error::Error) -> String {
-    while let Some(cause) = error.source() {
-        error = cause;
-    }
-    error.to_string()
 }
 
 #[cfg(test)]

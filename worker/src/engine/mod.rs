@@ -51,7 +51,7 @@ pub fn mount_target_in_container(destination: &str) -> &str {
 pub fn event_stream_options(
     filters: &HashMap<&str, Vec<impl Into<String> + Clone>>,
 ) -> EventsOptions {
-    let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
+    let since_s = skep_proto::clock::now_ns() / 1_000_000_000 - 1;
     let options = EventsOptionsBuilder::default().since(&since_s.to_string());
     options.filters(filters).build()
 }

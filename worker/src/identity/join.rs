@@ -187,10 +187,8 @@ fn combine_failures(managers: Vec<JoinAttempt>) -> Error {
         if !error.message.contains(&addr) {
             error.message = format!("{addr}: {}", error.message);
         }
-        if error.hint.is_empty() {
-            error.hint = hint_for_error(&error).to_owned();
-        }
-        failures.push(error);
+        let hint = hint_for_error(&error);
+        failures.push(error.or_hint(hint));
     }
     if failures.len() == 1 {
         return failures.pop().unwrap_or_else(timeout_error);

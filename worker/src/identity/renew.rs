@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_proto::clock::{now_ns, to_duration, to_nanos};
 use skep_proto::token::root_digest;
 use skep_proto::transport::{
     CERT_BACKDATE_NS, ClientTlsMode, Credentials, DialOptions, PeerRole, dial, validity_ns,
@@ -18,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use super::cert_store::CertificateStore;
 use super::managers::ManagerAddresses;
 use super::request::KeyAndCsr;
-use crate::clock::{duration_from_ns, now_ns};
 use crate::publish::send_if_changed;
 
 /// Start of the renewal window, as a fraction of the certificate's lifetime. The time within the
@@ -141,7 +141,7 @@ fn renew_at_ns(not_before_ns: i64, not_after_ns: i64, at: f64) -> i64 {
     };
     let life_ns = not_after_ns.saturating_sub(from_ns).max(0);
     let part = RENEW_FROM + (RENEW_UNTIL - RENEW_FROM) * at.clamp(0.0, 1.0);
-    from_ns.saturating_add(duration_from_ns(life_ns).mul_f64(part).as_nanos() as i64)
+    from_ns.saturating_add(to_nanos(to_duration(life_ns).mul_f64(part)))
 }
 
 struct RenewalLoop {
@@ -215,7 +215,7 @@ impl RenewalLoop {
         let (from_ns, until_ns) = self.validity();
         let at_ns = renew_at_ns(from_ns, until_ns, rand::random());
         loop {
-            let left = duration_from_ns(at_ns.saturating_sub(now_ns()));
+            let left = to_duration(at_ns.saturating_sub(now_ns()));
             if left.is_zero() {
                 return;
             }
@@ -247,7 +247,7 @@ impl RenewalLoop {
     /// that retries are more frequent shortly before the certificate expires.
     fn backoff(&self, tries: u32) -> Duration {
         let not_after_ns = self.credentials.peer().not_after_ns;
-        let most = match duration_from_ns(not_after_ns.saturating_sub(now_ns())) {
+        let most = match to_duration(not_after_ns.saturating_sub(now_ns())) {
             Duration::ZERO => BACKOFF_EXPIRED_MAX,
             left => (left / 10).clamp(BACKOFF, BACKOFF_MAX),
         };

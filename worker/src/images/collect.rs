@@ -10,10 +10,10 @@ use std::time::Duration;
 use bollard::query_parameters::RemoveImageOptionsBuilder;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use skep_proto::clock::{now_ns, to_duration};
 use skep_proto::v1::NeededImages;
 
 use super::engine;
-use crate::clock::{duration_from_ns, now_ns};
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 
@@ -153,7 +153,7 @@ fn expired_images(
             || needed.names.iter().any(|name| brought.names.contains(name));
         if is_needed {
             brought.needed_at_ns = now_ns;
-        } else if duration_from_ns(now_ns.saturating_sub(brought.needed_at_ns)) > after {
+        } else if to_duration(now_ns.saturating_sub(brought.needed_at_ns)) > after {
             due.push((id.clone(), brought.clone()));
         }
     }

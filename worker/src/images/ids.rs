@@ -9,11 +9,11 @@ use bollard::models::ImageInspect;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use skep_proto::clock::now_ns;
 
 use super::digest::Digest;
 use super::engine;
 use super::manifest::ImageDescription;
-use crate::clock::now_ns;
 use crate::engine::Client;
 use crate::runtime::Result;
 

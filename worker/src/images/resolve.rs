@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
 use bollard::models::{DistributionInspect, ImageInspect, OciPlatform};
+use skep_proto::image::strip_digest;
 use skep_proto::v1::{Platform, ResolvedImage};
 
 use super::engine;
@@ -31,11 +32,11 @@ pub async fn resolve_image(
     resolved.other_ids.extend(aliases);
     let in_containerd = image.as_ref().is_some_and(engine::uses_containerd_store);
     let mut digests = image.and_then(|i| i.repo_digests).unwrap_or_default();
-    let name = reference.split('@').next().unwrap_or(reference);
+    let name = strip_digest(reference);
     // An image without a digest for that repository was only tagged with its name, never pulled
     // from or pushed to it.
     let own = familiar_name(strip_tag(name));
-    digests.retain(|digest| digest.split('@').next().map(familiar_name) == Some(own));
+    digests.retain(|digest| familiar_name(strip_digest(digest)) == own);
     let is_only_here = !resolved.image_id.is_empty() && digests.is_empty();
     let mut found = None;
     if ask_registry && !is_only_here {

@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_proto::ports::PROBE_PORT;
 use skep_proto::v1::Unheard;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use crate::network::Networks;
 use crate::network::kernel::{MTU_DEFAULT, VXLAN_BYTES};
 use crate::network::plan::Planner;
-use crate::network::plan::chains::PROBE_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::tunnel_addr::tunnel_source_addr;

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{SockaddrIn, SockaddrIn6, getsockopt, sockopt};
 use parking_lot::RwLock;
+use skep_proto::ports::PROXY_PORT;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -26,7 +27,6 @@ use crate::network::Networks;
 use crate::network::hold::packet::octets;
 use crate::network::kernel::ipv6;
 use crate::network::plan::balance::sticky_task_index;
-use crate::network::plan::chains::PROXY_PORT;
 use crate::network::plan::diff_maps;
 use crate::network::plan::items::{ProxyBackend, ServiceOnNetwork};
 use crate::network::tables::{Key, Tables};

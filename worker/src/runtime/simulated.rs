@@ -314,7 +314,7 @@ impl Runtime for SimulatedRuntime {
         let view = self.with_container(container, |view| view.clone())?;
         let line = ContainerLogLine {
             stream: LogStream::Stdout,
-            at_ns: crate::clock::now_ns(),
+            at_ns: skep_proto::clock::now_ns(),
             data: Bytes::from(format!("{} says hello\n", view.id)),
             details: BTreeMap::new(),
         };

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use skep_proto::clock::to_nanos;
 use skep_proto::v1::{Assignments, Hello};
 use tokio::time::Instant;
 
@@ -39,7 +40,7 @@ impl IdentityClaim {
     pub(super) fn to_hello_message(&self) -> Hello {
         Hello {
             instance: self.instance,
-            age_ns: i64::try_from(self.began.elapsed().as_nanos()).unwrap_or(i64::MAX),
+            age_ns: to_nanos(self.began.elapsed()),
             duplicate: self.is_refused.load(Ordering::Relaxed),
             revision: self.revision.load(Ordering::Relaxed),
             ..Hello::default()

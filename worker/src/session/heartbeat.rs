@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_proto::clock::to_duration;
 use skep_proto::transport::{ClientTlsMode, Credentials, dial};
 use skep_proto::v1::Heartbeat;
 use skep_proto::v1::dispatch_client::DispatchClient;
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dialer;
-use crate::clock::{duration_from_ns, uptime_ns};
+use crate::clock::uptime_ns;
 use crate::config::HeartbeatMode;
 use crate::task::Lease;
 
@@ -44,7 +45,7 @@ struct HeartbeatTarget {
 }
 
 fn clamp_period(period_ns: i64) -> Duration {
-    duration_from_ns(period_ns).clamp(PERIOD.0, PERIOD.1)
+    to_duration(period_ns).clamp(PERIOD.0, PERIOD.1)
 }
 
 /// Sends heartbeats to one manager at a time, until it is dropped.

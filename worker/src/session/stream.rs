@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use skep_proto::clock::to_duration;
+use skep_proto::transport::{BUSY_METADATA, LEADER_METADATA};
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::leader_message::Message as Down;
 use skep_proto::v1::notice::Kind;
@@ -42,10 +44,6 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 const UP_MAX: usize = 16;
 /// Maximum size of a message from the leader; large, because a set of assignments may be.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// Metadata key with which a follower names the leader.
-const LEADER_HINT: &str = "skep-leader";
-/// Metadata key of a leader's retry-after time, in milliseconds.
-const BUSY_HINT: &str = "skep-back-in-ms";
 /// Heartbeat period if the leader sets none.
 const HEARTBEAT_DEFAULT: Duration = Duration::from_millis(500);
 
@@ -69,7 +67,7 @@ impl OpenSession {
     pub fn heartbeat_period(&self) -> Duration {
         match self.welcome.heartbeat_period_ns {
             ..=0 => HEARTBEAT_DEFAULT,
-            period_ns => Duration::from_nanos(period_ns.unsigned_abs()),
+            period_ns => to_duration(period_ns),
         }
     }
 }
@@ -196,8 +194,9 @@ impl<R: Runtime> Session<R> {
 
     async fn handshake(&self, channel: Channel, addr: &str) -> Result<OpenSession, HandshakeError> {
         let refused = |status: tonic::Status| {
-            let hint = metadata_text(&status, LEADER_HINT).filter(|addr| !addr.is_empty());
-            let millis = metadata_text(&status, BUSY_HINT).and_then(|millis| millis.parse().ok());
+            let hint = metadata_text(&status, LEADER_METADATA).filter(|addr| !addr.is_empty());
+            let millis =
+                metadata_text(&status, BUSY_METADATA).and_then(|millis| millis.parse().ok());
             HandshakeError {
                 hint: hint.map(str::to_owned),
                 retry_after: millis.map(Duration::from_millis),
@@ -305,7 +304,7 @@ impl<R: Runtime> Session<R> {
                         Ok(Some(message)) => message,
                         Ok(None) => return format!("manager {addr} ended the session"),
                         Err(status) => {
-                            if let Some(hint) = metadata_text(&status, LEADER_HINT) {
+                            if let Some(hint) = metadata_text(&status, LEADER_METADATA) {
                                 hint.clone_into(&mut known.leader);
                             }
                             return format!("manager {addr}: {}", Error::from(status));

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
+use skep_archive::copy_truncated;
 use tar::{Builder, EntryType, Header};
 
 use super::attributes::{self, PaxRecords, XattrReader};
@@ -285,12 +286,12 @@ impl<W: Write> Packer<W> {
     /// The archive library refuses long paths that are not UTF-8.
     fn set_name_field(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
         let bytes = path.as_os_str().as_bytes();
-        copy_into_header_field(field, bytes);
+        copy_truncated(field, bytes);
         if bytes.len() <= field.len() {
             return Ok(());
         }
         let mut header = Header::new_gnu();
-        copy_into_header_field(&mut header.as_old_mut().name, LONG_NAME);
+        copy_truncated(&mut header.as_old_mut().name, LONG_NAME);
         self.write_extension(header, long, &[bytes, b"\0"].concat())
     }
 
@@ -308,12 +309,5 @@ impl<W: Write> Packer<W> {
         header.set_size(u64::try_from(data.len()).unwrap_or(0));
         header.set_cksum();
         self.archive.append(&header, data)
-    }
-}
-
-/// Copies as much of `bytes` as fits into a header's field.
-fn copy_into_header_field(field: &mut [u8], bytes: &[u8]) {
-    for (to, from) in field.iter_mut().zip(bytes) {
-        *to = *from;
     }
 }

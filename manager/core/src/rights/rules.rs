@@ -10,6 +10,7 @@ use skep_proto::grants::StackOwned;
 use skep_proto::kube::label_form;
 use skep_proto::names::{FORM_LABEL, INPUT_ONCE_LABEL, NamedEnum, STACK_LABEL, STANDBY_LABEL};
 use skep_proto::objects::{Identified, SecretOrConfig};
+use skep_proto::ports::{PROBE_PORT, PROXY_PORT};
 use skep_proto::v1::{
     LogDriver, MountType, Network, NetworkAttachment, NetworkSpec, PortConfig, PortProtocol,
     ServiceSpec, StackGrant,
@@ -34,9 +35,7 @@ const LOG_OPTIONS: &str =
 /// Skep's own labels that its clients write for a deployer.
 const OWN_LABELS: [&str; 3] = [FORM_LABEL, INPUT_ONCE_LABEL, STANDBY_LABEL];
 /// Default TCP ports of Skep's APIs and of its PROXY protocol relay.
-const SKEP_TCP_PORTS: [u32; 4] = [2376, 2377, 7946, 24_790];
-/// UDP port at which hosts probe each other.
-const PROBE_PORT: u32 = 24_789;
+const SKEP_TCP_PORTS: [u32; 4] = [2376, 2377, 7946, PROXY_PORT as u32];
 /// Refused even while nothing listens, so that an operator can always get in.
 const SSH_PORT: u32 = 22;
 /// Ranges for private networks (RFC 1918, 4193 and 6598).
@@ -346,7 +345,7 @@ fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Opt
         }
         PortProtocol::Tcp => SKEP_TCP_PORTS.contains(&number),
         // Encrypted traffic uses the port after the tunnel's.
-        PortProtocol::Udp => [tunnel, tunnel + 1, PROBE_PORT].contains(&number),
+        PortProtocol::Udp => [tunnel, tunnel + 1, u32::from(PROBE_PORT)].contains(&number),
         PortProtocol::Sctp => return None,
     };
     if is_own {

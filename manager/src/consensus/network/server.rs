@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use openraft::errors::RaftError;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use skep_proto::clock::to_duration;
 use skep_proto::transport::{Peer, caller};
 use skep_proto::v1::raft_server::Raft as RaftRpc;
 use skep_proto::v1::{
@@ -22,7 +23,6 @@ use skep_proto::{Error, LEVEL, host};
 use tempfile::TempPath;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::clock::to_duration;
 use crate::consensus::convert::{
     append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto,
     member_from_proto, require_vote, vote_to_proto,

@@ -5,11 +5,11 @@ use std::io;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId;
+use skep_proto::clock::now_ns;
 
 use super::log::put_entry;
 use super::meta::put_vote;
 use super::{Batch, Store};
-use crate::clock::now_ns;
 use crate::consensus::convert::sole_membership;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
 use crate::identity::next_unused_raft_term;

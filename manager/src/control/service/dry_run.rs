@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use skep_core::dry_run::plan_write_request;
 use skep_core::state::{Seed, World};
 use skep_core::{redact, rights};
+use skep_proto::clock::now_ns;
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::{
     CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
@@ -15,7 +16,6 @@ use skep_proto::{Code, Error, Result, host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ControlService, PLANS_MAX, busy_error};
-use crate::clock::now_ns;
 use crate::consensus::UnhealthyMembers;
 use crate::control::call::AuthorizedCall;
 use crate::control::prepare::{add_generated_secrets, prepare_write, validate_write};

@@ -8,6 +8,7 @@ use skep_core::read::volumes::slot_volumes_on_node;
 use skep_core::resolve;
 use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
+use skep_proto::clock::now_ns;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach_response::Item;
@@ -17,7 +18,6 @@ use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolu
 use skep_proto::{Error, Result};
 
 use super::commit_write;
-use crate::clock::now_ns;
 use crate::control::dependencies::ControlDependencies;
 use crate::control::reach::ContainerResponses;
 use crate::seam::new_write_request;

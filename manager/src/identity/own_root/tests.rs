@@ -3,9 +3,9 @@
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, DnValue, IsCa, KeyUsagePurpose, date_time_ymd,
 };
+use skep_proto::clock::now_ns;
 
 use super::*;
-use crate::clock::now_ns;
 
 const YEAR_NS: i64 = 365 * 24 * 3600 * 1_000_000_000;
 const RSA_KEY: &str = include_str!("../testdata/rsa-pkcs1.key");

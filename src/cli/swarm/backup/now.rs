@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use skep_client::Client;
+use skep_proto::clock::to_nanos;
 use skep_proto::human;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
@@ -67,9 +68,7 @@ impl Flags {
                     Err(error) => return Err(error),
                 }
                 if started.elapsed() > self.wait_timeout {
-                    let waited = human::exact_duration(
-                        self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX),
-                    );
+                    let waited = human::exact_duration(to_nanos(self.wait_timeout));
                     let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::timeout(text).hint(
                         "the backup continues in the background; if it fails, skep explain shows \

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_proto::clock::to_duration;
 use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State;
@@ -111,8 +112,7 @@ impl UpgradePlan {
 
     fn check_backup(&mut self, seen: &SwarmSnapshot) {
         let ago = human::ago(seen.now_ns, seen.backup_ns).to_lowercase();
-        let age = seen.now_ns.saturating_sub(seen.backup_ns).max(0);
-        let age = Duration::from_nanos(age.unsigned_abs());
+        let age = to_duration(seen.now_ns.saturating_sub(seen.backup_ns));
         match seen.backup_ns {
             0 => self
                 .problems

@@ -17,6 +17,7 @@ use bollard::models::{
 };
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use ipnet::IpNet;
+use skep_proto::clock::to_duration;
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
@@ -234,8 +235,7 @@ impl BridgeNetworks {
             let key = (address.network_id.clone(), assignment.service_id.clone());
             Some(tables.backends.get(&key)?.service.hold_ns)
         });
-        let longest = hold_ns.max().filter(|ns| *ns > 0)?;
-        Some(Duration::from_nanos(longest.unsigned_abs()))
+        hold_ns.max().filter(|ns| *ns > 0).map(to_duration)
     }
 
     async fn create_network(&self, network: &HostNetwork, name: &str, bridge: &str) -> Result<()> {

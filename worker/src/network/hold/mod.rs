@@ -14,10 +14,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_proto::clock::to_duration;
 use skep_proto::v1::{Backends, HeldConnections};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::clock::duration_from_ns;
 use crate::network::Networks;
 use crate::network::hold::log::PacketLog;
 use crate::network::hold::packet::Packet;
@@ -128,7 +128,7 @@ fn release_or_expire_connections(
         return true;
     }
     // The limit is 0 if the service was stopped or removed, or no longer scales to zero.
-    let limit = duration_from_ns(group.map_or(0, |group| group.service.hold_ns));
+    let limit = to_duration(group.map_or(0, |group| group.service.hold_ns));
     let over = queue.take_expired(key, limit, now);
     if !over.is_empty() {
         let connections = over.len();

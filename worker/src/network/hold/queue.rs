@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use skep_proto::clock::to_nanos;
 use skep_proto::v1::HeldService;
 
 use crate::network::hold::packet::Packet;
@@ -67,7 +68,7 @@ impl HeldConnectionQueue {
         self.connections -= waiting.connections.len();
         let waited = now.saturating_duration_since(waiting.since);
         let report = HeldService {
-            waited_ns: i64::try_from(waited.as_nanos()).unwrap_or(i64::MAX).max(1),
+            waited_ns: to_nanos(waited).max(1),
             ..waiting.to_report(key)
         };
         self.served.push((now, report.clone()));

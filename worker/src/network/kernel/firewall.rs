@@ -6,8 +6,10 @@
 //! - Containers send DNS queries to the host, which a firewall such as ufw would refuse.
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
+use skep_proto::ports::PROXY_PORT;
+
 use crate::network::kernel::{hairpin, ipv6, run_and_capture_output, run_program};
-use crate::network::plan::chains::{BRIDGE_PREFIX, PROXY_PORT};
+use crate::network::plan::chains::BRIDGE_PREFIX;
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
 /// Engine's chain for user-defined rules.

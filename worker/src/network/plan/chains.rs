@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use skep_proto::ports::PROBE_PORT;
 use skep_proto::transport::TASK_SOURCE_PORTS;
 
 use crate::network::plan::family::Family;
@@ -16,10 +17,6 @@ pub const BRIDGE_PREFIX: &str = "skep-";
 pub const BRIDGE_MAC: &str = "02:5e:4b:45:50:01";
 /// VXLAN network identifier (VNI) of the tunnel, far from those that Docker assigns.
 pub const TUNNEL_ID: u32 = 0x73_6b65;
-/// UDP port at which hosts probe each other through the tunnel.
-pub const PROBE_PORT: u16 = 24_789;
-/// TCP port at which the daemon accepts connections to published ports with the PROXY protocol.
-pub const PROXY_PORT: u16 = 24_790;
 /// Firewall mark of the packets of held connections that this host sends again; no host has it (see
 /// [`MARKS`]).
 pub const RESENT_MARK: u32 = MARKS;

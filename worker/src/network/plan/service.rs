@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use skep_proto::ports::PROXY_PORT;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
 use crate::network::plan::balance::{BackendTarget, dnat_statement, port_offset_map};
-use crate::network::plan::chains::PROXY_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
 use crate::network::tables::ServiceTasks;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_proto::clock::now_ns;
 use skep_proto::companions;
 use skep_proto::host;
 use tokio::task::JoinHandle;
 
 use super::TaskLoop;
-use crate::clock::now_ns;
 use crate::runtime::Runtime;
 use crate::task::Lease;
 

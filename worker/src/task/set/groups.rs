@@ -1,11 +1,11 @@
 //! Tasks with several containers in the event loop: an entry for each container, under `TASK/NAME`,
 //! and the steps of a task's containers together.
 
+use skep_proto::clock::now_ns;
 use skep_proto::companions;
 use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
 use super::{ContainerEntry, TaskLoop, earliest_deadline};
-use crate::clock::now_ns;
 use crate::runtime::Runtime;
 use crate::task::group::{self, CompanionContainer};
 use crate::task::machine::TaskMachine;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_proto::clock::{now_ns, to_duration};
 use skep_proto::companions;
 use skep_proto::v1::Assignments;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -25,7 +26,6 @@ use super::lease::Lease;
 use super::machine::{NextStep, Operation, Outcome, TaskMachine};
 use super::perform::perform_operation;
 use super::watch::watch_engine;
-use crate::clock::{duration_from_ns, now_ns};
 use crate::disk;
 use crate::files::SecretsAndConfigs;
 use crate::runtime::{Event, ListedContainer, Result as RuntimeResult, Runtime};
@@ -186,7 +186,7 @@ impl<R: Runtime> TaskLoop<R> {
         let (mut lease, mut outage) = (ticks(fence::CHECK_INTERVAL), ticks(outage::CHECK_INTERVAL));
         let mut wake = self.step_all(&self.all_container_ids());
         loop {
-            let left = duration_from_ns(wake.unwrap_or(0).saturating_sub(now_ns()));
+            let left = to_duration(wake.unwrap_or(0).saturating_sub(now_ns()));
             let touched: Vec<String> = tokio::select! {
                 Some(input) = self.inputs.recv() => self.handle_input(input),
                 Some(finished) = self.operations.join_next() => self.on_operation_done(finished),
@@ -282,7 +282,7 @@ impl<R: Runtime> TaskLoop<R> {
             TaskLoopInput::Grace(sender) => {
                 let running = self.entries.values().filter(|e| !e.machine.has_ended());
                 let longest = running.map(|e| e.machine.grace_period_ns()).max();
-                let _ = sender.send(duration_from_ns(longest.unwrap_or(0)));
+                let _ = sender.send(to_duration(longest.unwrap_or(0)));
                 Vec::new()
             }
             TaskLoopInput::Leave(sender) => {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use skep_proto::clock::now_ns;
 use skep_proto::companions;
 use skep_proto::v1::TaskState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::TaskLoop;
-use crate::clock::now_ns;
 use crate::runtime::Runtime;
 
 /// Interval at which the processes of tasks are checked during an outage.
