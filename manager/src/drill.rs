@@ -162,7 +162,7 @@ fn address_to_isolate(
 
 /// Returns the address from which a node connects.
 fn node_ip(node: &Node) -> Option<IpAddr> {
-    let addr: IpAddr = node.status.as_ref()?.addr.parse().ok()?;
+    let addr: IpAddr = node.addr().parse().ok()?;
     Some(addr.to_canonical())
 }
 

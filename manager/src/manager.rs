@@ -306,8 +306,7 @@ impl Manager {
             .cloned()
             .collect();
         let node = bootstrap::fetch_node(&others, credentials, own, LOOK_UP_TIMEOUT).await?;
-        let shown = node.manager.as_ref().map(|m| m.raft_id);
-        Ok(roles::should_be_raft_member(&node) && shown != Some(self.config.raft_id))
+        Ok(roles::should_be_raft_member(&node) && node.raft_id() != Some(self.config.raft_id))
     }
 
     /// Lets drills cut other hosts off from this manager with `filter`. Only the first call counts.

@@ -169,7 +169,7 @@ pub(crate) fn describe_stale_members(world: &World, group: &[MemberStatus]) -> V
 
 /// Whether the node's spec asks for a manager.
 pub(crate) fn should_be_raft_member(node: &Node) -> bool {
-    matches!(&node.spec, Some(spec) if spec.role() == Role::Manager)
+    node.desired_role() == Role::Manager
 }
 
 async fn apply_repair(

@@ -3,10 +3,10 @@
 pub use crate::compat::objects::*;
 use crate::names::STANDBY_LABEL;
 use crate::v1::{
-    Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, KubeObject, Meta, Network,
-    NetworkAddress, Node, NodeState, Object, Placement, PortConfig, Resources, RestartHistory,
-    Secret, Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState, TaskStatus, Template,
-    object, service_spec::Mode,
+    Availability, Cluster, Config, ContainerSpec, ContainerStatus, EngineDescription, FileSpec,
+    Kind, KubeObject, Meta, Network, NetworkAddress, Node, NodeSpec, NodeState, Object, Placement,
+    PortConfig, Resources, RestartHistory, Role, Schedule, Secret, Service, ServiceSpec,
+    SwarmVolume, Task, TaskSpec, TaskState, TaskStatus, Template, object, service_spec::Mode,
 };
 
 static NO_META: Meta = Meta {
@@ -87,6 +87,36 @@ impl Task {
             .map_or(TaskState::New, TaskStatus::state)
     }
 
+    /// Returns the message in the task's status; empty if it has none.
+    pub fn status_message(&self) -> &str {
+        self.status.as_ref().map_or("", |s| &s.message)
+    }
+
+    /// Returns the error in the task's status; empty if it has none.
+    pub fn status_error(&self) -> &str {
+        self.status.as_ref().map_or("", |s| &s.error)
+    }
+
+    /// Returns the time in the task's status; 0 if it has none.
+    pub fn status_at_ns(&self) -> i64 {
+        self.status.as_ref().map_or(0, |s| s.at_ns)
+    }
+
+    /// Returns when the leader stored the task's status; 0 if it has none.
+    pub fn status_applied_at_ns(&self) -> i64 {
+        self.status.as_ref().map_or(0, |s| s.applied_at_ns)
+    }
+
+    /// Returns the status of the task's main container, if any.
+    pub fn container_status(&self) -> Option<&ContainerStatus> {
+        self.status.as_ref()?.container.as_ref()
+    }
+
+    /// Returns the health of the task's main container; empty if it reports none.
+    pub fn health(&self) -> &str {
+        self.container_status().map_or("", |c| &c.health)
+    }
+
     /// Whether the task has ended for good.
     pub fn is_terminal(&self) -> bool {
         self.state() > TaskState::Running
@@ -94,9 +124,8 @@ impl Task {
 
     /// Whether the task's main container has exited. A running task has others that still stop.
     pub fn has_exited(&self) -> bool {
-        let status = self.status.as_ref();
-        let container = status.and_then(|status| status.container.as_ref());
-        container.is_some_and(|container| container.exit_code.is_some())
+        self.container_status()
+            .is_some_and(|c| c.exit_code.is_some())
     }
 
     /// Whether the task should run or be prepared to run; a job's task runs to completion.
@@ -183,6 +212,36 @@ impl Service {
         self.spec.as_ref().map_or("", |s| s.name.as_str())
     }
 
+    /// Returns the value of one of the service's labels.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.spec.as_ref()?.labels.get(key).map(String::as_str)
+    }
+
+    /// Returns the task settings in the service's current spec.
+    pub fn task_spec(&self) -> Option<&TaskSpec> {
+        self.spec.as_ref()?.task.as_ref()
+    }
+
+    /// Returns the main container in the service's current spec.
+    pub fn container(&self) -> Option<&ContainerSpec> {
+        self.task_spec()?.container.as_ref()
+    }
+
+    /// Returns the current placement rules, which apply to tasks of every template.
+    pub fn placement(&self) -> Option<&Placement> {
+        self.task_spec()?.placement.as_ref()
+    }
+
+    /// Returns the schedule of a job, if it has one.
+    pub fn schedule(&self) -> Option<&Schedule> {
+        self.spec.as_ref()?.schedule.as_ref()
+    }
+
+    /// Returns when a job's next scheduled run begins; 0 if none is planned.
+    pub fn next_run_at_ns(&self) -> i64 {
+        self.schedule_status.as_ref().map_or(0, |s| s.next_at_ns)
+    }
+
     /// Whether the service runs one task per node instead of a number of replicas.
     pub fn is_global(&self) -> bool {
         self.spec.as_ref().is_some_and(ServiceSpec::is_global)
@@ -200,8 +259,7 @@ impl Service {
 
     /// Whether the service's tasks are prepared but not started. Jobs have no standby.
     pub fn is_on_standby(&self) -> bool {
-        let spec = self.spec.as_ref();
-        spec.is_some_and(|s| !s.is_job() && s.labels.contains_key(STANDBY_LABEL))
+        !self.is_job() && self.label(STANDBY_LABEL).is_some()
     }
 
     /// Returns the desired number of replicas; 0 for global services and jobs.
@@ -212,6 +270,11 @@ impl Service {
     /// Returns the task template from which tasks of `version` were created.
     pub fn template(&self, version: u64) -> Option<&Template> {
         self.templates.iter().find(|t| t.version == version)
+    }
+
+    /// Returns the settings of the template that `task` was created from.
+    pub fn template_spec(&self, task: &Task) -> Option<&TaskSpec> {
+        self.template(task.template_version)?.task.as_ref()
     }
 
     /// Returns the published ports; until the managers have assigned them, those of the spec.
@@ -359,6 +422,37 @@ impl Node {
             .map_or(NodeState::Unknown, crate::v1::NodeStatus::state)
     }
 
+    /// Returns the message in the node's status; empty if it has none.
+    pub fn status_message(&self) -> &str {
+        self.status.as_ref().map_or("", |s| &s.message)
+    }
+
+    /// Returns the IP address from which the node connects; empty if it is not known.
+    pub fn addr(&self) -> &str {
+        self.status.as_ref().map_or("", |s| &s.addr)
+    }
+
+    /// Returns the address at which the node receives overlay traffic, if known.
+    pub fn data_path_addr(&self) -> Option<&str> {
+        let reported = self.description.as_ref().map_or("", |d| &d.data_addr);
+        [reported, self.addr()].into_iter().find(|a| !a.is_empty())
+    }
+
+    /// Returns the role that the node's spec asks for.
+    pub fn desired_role(&self) -> Role {
+        self.spec.as_ref().map_or(Role::Worker, NodeSpec::role)
+    }
+
+    /// Returns the node's id in the Raft group, if it is a member.
+    pub fn raft_id(&self) -> Option<u64> {
+        self.manager.as_ref().map(|manager| manager.raft_id)
+    }
+
+    /// Returns what the node has reported about its engine.
+    pub fn engine(&self) -> Option<&EngineDescription> {
+        self.description.as_ref()?.engine.as_ref()
+    }
+
     /// Whether the node has not been heard from since the swarm was restored from a backup.
     pub fn is_awaiting_reconnect(&self) -> bool {
         self.status.as_ref().is_some_and(|s| s.awaited)
@@ -366,8 +460,7 @@ impl Node {
 
     /// Returns why the node's engine cannot start tasks; `None` if it can.
     pub fn engine_error(&self) -> Option<&str> {
-        let engine = self.description.as_ref()?.engine.as_ref()?;
-        Some(engine.error.as_str()).filter(|error| !error.is_empty())
+        Some(self.engine()?.error.as_str()).filter(|error| !error.is_empty())
     }
 
     /// Whether the node's engine is stopped or hangs, so that its containers can be neither inspected
@@ -381,7 +474,7 @@ impl Node {
     pub fn availability(&self) -> Availability {
         self.spec
             .as_ref()
-            .map_or(Availability::Active, crate::v1::NodeSpec::availability)
+            .map_or(Availability::Active, NodeSpec::availability)
     }
 
     /// Returns the total resources of the node, used or not.

@@ -124,7 +124,7 @@ fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Ta
         .iter()
         .filter(|t| t.state() > TaskState::Pending)
         .map(|t| {
-            let since = t.status.as_ref().map_or(0, |s| s.at_ns);
+            let since = t.status_at_ns();
             let mut row = vec![
                 format!("  {}", t.short_name()),
                 hostname(&t.node_id),
@@ -134,10 +134,9 @@ fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Ta
                     human::ago(now_ns, since).to_lowercase()
                 ),
             ];
-            let message = t.status.as_ref().map_or("", |s| s.message.as_str());
             match (status_reason(t), t.state() == TaskState::Running) {
                 ("", true) => {}
-                ("", false) => row.push(message.to_owned()),
+                ("", false) => row.push(t.status_message().to_owned()),
                 (reason, _) => row.push(reason.to_owned()),
             }
             row

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_client::{Client, task_error};
+use skep_client::Client;
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::human;
@@ -66,8 +66,7 @@ impl NameResolver {
     fn image_name(&self, task: &Task) -> String {
         self.services
             .get(&task.service_id)
-            .and_then(|s| s.template(task.template_version))
-            .and_then(|t| t.task.as_ref()?.container.as_ref())
+            .and_then(|s| s.template_spec(task)?.container.as_ref())
             .map(|c| c.image.clone())
             .unwrap_or_default()
     }
@@ -236,9 +235,9 @@ fn format_error_cell(
 
 /// Returns the task's error, or why it waits for a node or a dependency.
 pub fn status_reason(task: &Task) -> &str {
-    let error = task_error(task);
+    let error = task.status_error();
     if error.is_empty() && task.state() <= TaskState::Pending {
-        let message = task.status.as_ref().map_or("", |s| s.message.as_str());
+        let message = task.status_message();
         return match &task.verdict {
             Some(verdict) => verdict.summary.as_str(),
             None if message.starts_with(WAITING) => message,
@@ -301,8 +300,7 @@ pub fn format_ports(ports: &[PortConfig], mode: PortMode) -> String {
 pub fn count_services_by_stack(services: &[Service]) -> Vec<(&str, usize)> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for service in services {
-        let labels = service.spec.as_ref().map(|s| &s.labels);
-        if let Some(name) = labels.and_then(|l| l.get(NAMESPACE)) {
+        if let Some(name) = service.label(NAMESPACE) {
             *counts.entry(name).or_default() += 1;
         }
     }

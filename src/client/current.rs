@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartHistory, Task, TaskState, Verdict};
 
-use crate::summary::task_error;
-
 /// Current task of a slot, as opposed to a record of an earlier one.
 #[derive(Debug, Clone, Copy)]
 pub struct CurrentTask<'a> {
@@ -30,7 +28,7 @@ pub fn current_tasks(all: &[Task]) -> Vec<CurrentTask<'_>> {
     for mut slot in slots.into_values() {
         slot.sort_by_key(|t| std::cmp::Reverse((t.meta().created_at_ns, t.meta().version)));
         let failed = slot.iter().copied().find(|t| has_failed(t));
-        let last_error = failed.map_or("", |t| task_error(t));
+        let last_error = failed.map_or("", |t| t.status_error());
         let live = slot.iter().filter(|t| !t.is_terminal());
         shown.extend(live.map(|task| to_current_task(task, last_error)));
         if slot.iter().all(|t| t.is_terminal())
@@ -59,7 +57,7 @@ fn to_current_task<'a>(task: &'a Task, last_error: &'a str) -> CurrentTask<'a> {
     let is_up = task.state() == TaskState::Running;
     CurrentTask {
         task,
-        error: match task_error(task) {
+        error: match task.status_error() {
             "" if failures > 0 && !is_up => last_error,
             error => error,
         },

@@ -30,8 +30,7 @@ impl Client {
 }
 
 fn is_being_demoted(node: &Node) -> bool {
-    let wanted = node.spec.as_ref().map_or(Role::Worker, |spec| spec.role());
-    wanted == Role::Worker && node.manager.is_some()
+    node.desired_role() == Role::Worker && node.manager.is_some()
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ pub use follow::{
     ChangeWatcher, ChangedObjects, FetchScope, FetchedObjects, FetchedTasks, fetch_managers,
 };
 pub use hold::{CopyHooks, SlotHolds, VolumeCopyGuard};
-pub use summary::{active_update, log_source_name, node_display_name, task_error};
+pub use summary::{active_update, log_source_name, node_display_name};
 pub use transport::Transport;
 pub use volumes::{NodeVolume, VolumeInventory, Volumes, split as split_volume};
 pub use writes::{build_node_update, build_service_upsert};

@@ -2,7 +2,7 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State;
-use skep_proto::v1::{LogSource, Node, Service, Task, UpdateStatus};
+use skep_proto::v1::{LogSource, Node, Service, UpdateStatus};
 
 /// Returns the name in a node's spec, else its hostname, else its id.
 pub fn node_display_name(node: &Node) -> &str {
@@ -20,11 +20,6 @@ pub fn log_source_name(source: &LogSource) -> String {
         0 => format!("{}.{}", source.service_name, source.hostname),
         slot => format!("{}.{slot}", source.service_name),
     }
-}
-
-/// Returns the error in a task's status; empty if it has none.
-pub fn task_error(task: &Task) -> &str {
-    task.status.as_ref().map_or("", |s| s.error.as_str())
 }
 
 /// Returns the service's update or rollback, unless it has completed.

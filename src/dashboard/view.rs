@@ -54,7 +54,7 @@ pub(super) fn node_json(node: &v1::Node) -> Value {
 
 pub(super) fn service_json(service: &v1::Service) -> Value {
     let spec = service.spec.as_ref();
-    let task = spec.and_then(|s| s.task.as_ref());
+    let task = service.task_spec();
     let limits = task.and_then(|t| t.resources.as_ref()?.limits.as_ref());
     let ports = service.published_ports().iter().map(|port| {
         json!({
@@ -93,7 +93,7 @@ pub(super) fn service_json(service: &v1::Service) -> Value {
         "id": service.id(),
         "name": service.name(),
         "stack": service.owner_stack(),
-        "image": spec.and_then(|s| s.container()).map_or("", |c| c.image.as_str()),
+        "image": service.container().map_or("", |c| c.image.as_str()),
         "mode": spec.map_or("", |s| s.mode_name()),
         "replicas": service.replicas(),
         "stopped": service.is_stopped(),
@@ -151,7 +151,6 @@ pub(super) fn current_tasks(all: &[v1::Task]) -> Vec<Task<'_>> {
 
 fn task_view<'a>(shown: &CurrentTask<'a>) -> Task<'a> {
     let task = shown.task;
-    let status = task.status.as_ref();
     Task {
         id: task.id(),
         service: &task.service_id,
@@ -164,12 +163,10 @@ fn task_view<'a>(shown: &CurrentTask<'a>) -> Task<'a> {
         } else {
             task.desired().into()
         },
-        since: status.map_or(0, |s| s.at_ns / MS),
+        since: task.status_at_ns() / MS,
         error: shown.error,
         waits: task.verdict.as_ref().map_or("", |v| v.summary.as_str()),
-        health: status
-            .and_then(|s| s.container.as_ref())
-            .map_or("", |c| c.health.as_str()),
+        health: task.health(),
         failures: shown.failures,
         cpus: nano_to_cpus(task.reserved_resources().nano_cpus),
         memory: task.reserved_resources().memory_bytes,

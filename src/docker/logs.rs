@@ -26,8 +26,8 @@ const CONTEXT: &str = "com.docker.swarm";
 pub(super) async fn service_logs(call: &ApiCall<'_>) -> ApiResult {
     let options = LogOptions::from_query(&call.query)?;
     let service = call.client().service(call.path_param()).await?;
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    stream_logs(call, options, service.id(), task_has_tty(task)).await
+    let tty = task_has_tty(service.task_spec());
+    stream_logs(call, options, service.id(), tty).await
 }
 
 /// Answers `GET /tasks/{task}/logs`.

@@ -226,7 +226,7 @@ fn apply_partial_update<T: Identified, U>(
 }
 
 fn convert_host(node: &v1::Node) -> Host {
-    let status = node.status.as_ref().map_or("", |s| s.message.as_str());
+    let status = node.status_message();
     let manager = node.manager.as_ref();
     Host {
         id: node.id().to_owned(),
@@ -272,8 +272,6 @@ fn convert_service(service: &v1::Service) -> Service {
 
 fn convert_task(shown: &CurrentTask<'_>) -> Task {
     let task = shown.task;
-    let status = task.status.as_ref();
-    let container = status.and_then(|s| s.container.as_ref());
     let is_pending = task.state() <= TaskState::Pending;
     Task {
         id: task.id().to_owned(),
@@ -283,8 +281,8 @@ fn convert_task(shown: &CurrentTask<'_>) -> Task {
         node: task.node_id.clone(),
         state: task.state(),
         should_run: task.should_run(),
-        since_ns: status.map_or(0, |s| s.at_ns),
-        health: container.map_or_else(String::new, |c| c.health.clone()),
+        since_ns: task.status_at_ns(),
+        health: task.health().to_owned(),
         failures: shown.failures,
         error: shown.error.to_owned(),
         verdict: task.verdict.clone().filter(|_| is_pending),

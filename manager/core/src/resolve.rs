@@ -111,9 +111,9 @@ fn require_unique_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<
     nodes.sort_by_key(|node| node.state() == NodeState::Down);
     let down = nodes.last().copied();
     let down = down.filter(|node| node.state() == NodeState::Down);
-    let describe = |node: &Node| match node.status.as_ref().map(|status| status.addr.as_str()) {
-        None | Some("") => node.state().word().to_owned(),
-        Some(addr) => format!("{}, at {addr}", node.state().word()),
+    let describe = |node: &Node| match node.addr() {
+        "" => node.state().word().to_owned(),
+        addr => format!("{}, at {addr}", node.state().word()),
     };
     require_unique_match("node", name, nodes, describe).map_err(|error| match down {
         Some(down) => error.hint(format!(

@@ -25,7 +25,7 @@ pub(crate) fn format_duration(ns: Nanos) -> String {
 
 /// Returns a task's state, with its error if it has one.
 pub(crate) fn describe_outcome(task: &Task) -> String {
-    match task.status.as_ref().map_or("", |s| s.error.as_str()) {
+    match task.status_error() {
         "" => task.state().word().to_owned(),
         error => format!("{} ({error})", task.state().word()),
     }

@@ -27,7 +27,7 @@ pub(super) fn add_health_to_managers<'a>(
 
 /// Returns the problem of a node, if it is an unhealthy manager.
 pub(super) fn manager_health_problem(node: &Node, unhealthy: &UnhealthyMembers) -> Option<Problem> {
-    let problem = unhealthy.get(&node.manager.as_ref()?.raft_id)?;
+    let problem = unhealthy.get(&node.raft_id()?)?;
     Some(Problem {
         about: format!("manager {}", node_name(node)),
         what: problem.clone(),
@@ -52,8 +52,7 @@ pub(super) fn add_health_to_explanation(
     let all = voters.len() + learners.count();
     if !unhealthy.is_empty() {
         let name = |raft_id: u64| {
-            let is_it = |node: &Node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id);
-            let node = world.managers().find(|node| is_it(node));
+            let node = world.managers().find(|n| n.raft_id() == Some(raft_id));
             node.map_or("a removed node", |node| node_name(node))
         };
         let mut named: Vec<_> = unhealthy.iter().map(|(id, why)| (name(*id), why)).collect();

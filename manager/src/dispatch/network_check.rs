@@ -10,7 +10,6 @@ use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Nod
 
 use super::leader_forwarding::{LeaderLocation, await_leader_response};
 use super::leadership_term::LeadershipTerm;
-use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::NetworkStatusProvider;
 use crate::seam::new_forwarded_request;
@@ -43,7 +42,7 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
         session.is_some_and(|session| session.began.elapsed() > SETTLED_AFTER)
     });
     let settled: BTreeMap<&str, &Node> = settled
-        .filter_map(|node| Some((data_path_addr(node)?, node.as_ref())))
+        .filter_map(|node| Some((node.data_path_addr()?, node.as_ref())))
         .collect();
     let hosts = world.nodes().map(|node| {
         let session = term.nodes.session(node.id());
@@ -51,7 +50,9 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();
         if let Some(report) = &mut state.report
-            && let Some(here) = data_path_addr(node).filter(|addr| settled.contains_key(addr))
+            && let Some(here) = node
+                .data_path_addr()
+                .filter(|addr| settled.contains_key(addr))
         {
             let unheard = std::mem::take(&mut report.unheard).into_iter();
             let unheard = unheard.filter_map(|other| {

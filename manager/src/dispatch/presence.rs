@@ -130,7 +130,7 @@ fn evaluate_node_liveness(
     for (node, vital) in vitals {
         let (step, at) = evaluate_liveness(node.state(), &vital, timing, now_ns);
         next_ns = next_ns.into_iter().chain(at).min();
-        let message = node.status.as_ref().map_or("", |status| &status.message);
+        let message = node.status_message();
         let has_news = || {
             let is_ready = node.state() == NodeState::Ready && vital.session;
             is_ready && message != entry(node).status_warning(now_ns)

@@ -236,8 +236,7 @@ impl LeadershipTerm {
 }
 
 fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskLoadMetrics {
-    let container = task.status.as_ref().and_then(|s| s.container.as_ref());
-    let health = container.map_or("", |container| container.health.as_str());
+    let health = task.health();
     let usage = loads
         .task_metrics(task.id())
         .and_then(|task| task.series.newest());

@@ -71,7 +71,7 @@ pub fn is_up(node: &Node) -> bool {
 pub fn peer_addr(node: &Node) -> Option<String> {
     let port = node.description.as_ref().map_or(0, |d| d.peer_port);
     let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
-    let ip: IpAddr = node.status.as_ref()?.addr.parse().ok()?;
+    let ip: IpAddr = node.addr().parse().ok()?;
     Some(SocketAddr::new(ip, port).to_string())
 }
 

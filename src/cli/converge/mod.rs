@@ -223,11 +223,11 @@ fn reason_to_skip_wait(service: &Service, goal: WaitGoal) -> Option<String> {
     if service.is_stopped() {
         return Some(format!("job {name} is stopped"));
     }
-    let schedule = service.spec.as_ref()?.schedule.as_ref()?;
+    let schedule = service.schedule()?;
     if goal == WaitGoal::Run {
         return None;
     }
-    let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
+    let next = service.next_run_at_ns();
     Some(match next {
         _ if schedule.suspended => format!("job {name} is suspended"),
         0 => format!("job {name} has no upcoming scheduled run"),

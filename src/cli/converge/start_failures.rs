@@ -2,7 +2,6 @@
 //!
 //! Invariant: pure (no I/O), so that tests need no swarm.
 
-use skep_client::task_error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
@@ -21,13 +20,15 @@ pub fn start_failure_reason(current: &Task, older: &[&Task]) -> Option<String> {
     }
     let is_over = |t: &&&Task| matches!(t.state(), TaskState::Rejected | TaskState::Failed);
     let mut errors = older.iter().filter(is_over).take(usize::from(TRIES));
-    let last = errors.next().filter(|task| !task_error(task).is_empty())?;
+    let last = errors
+        .next()
+        .filter(|task| !task.status_error().is_empty())?;
     // Paths and container names in an error contain the id of its task.
-    let without_id = |task: &Task| task_error(task).replace(task.id(), "");
+    let without_id = |task: &Task| task.status_error().replace(task.id(), "");
     errors
         .all(|task| without_id(task) == without_id(last))
         .then(|| {
-            let (name, error) = (current.short_name(), task_error(last));
+            let (name, error) = (current.short_name(), last.status_error());
             format!("{name} failed to start after {tries} attempts: {error}")
         })
 }
@@ -39,7 +40,7 @@ pub fn no_restart_reason(last: &Task) -> Option<String> {
         TaskState::Failed => "failed",
         _ => return None,
     };
-    let (name, error) = (last.short_name(), task_error(last));
+    let (name, error) = (last.short_name(), last.status_error());
     Some(format!("{name} {what} and will not be restarted: {error}"))
 }
 

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_client::task_error;
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -89,7 +88,7 @@ impl ServiceProgress {
                 counts: current.state() == TaskState::Running
                     && current.desired() == TaskState::Running
                     && !is_down,
-                last_error: older.first().map_or("", |t| task_error(t)).to_owned(),
+                last_error: older.first().map_or("", |t| t.status_error()).to_owned(),
             });
         }
         let running = slots.iter().filter(|s| s.counts).count() as u64;

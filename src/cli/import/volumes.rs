@@ -55,11 +55,7 @@ impl VolumeAdoptionPlan {
         let specs: Vec<&ServiceSpec> = plan.services.iter().chain(stopped).collect();
         let used = locate_volumes(&specs, there, tasks, &present.nodes, &present.records);
         let mut held = present.stopped;
-        held.retain(|s| {
-            s.spec
-                .as_ref()
-                .is_some_and(|s| s.labels.contains_key(MISSING_LABEL))
-        });
+        held.retain(|s| s.label(MISSING_LABEL).is_some());
         Self { used, held }
     }
 

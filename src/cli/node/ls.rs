@@ -64,9 +64,7 @@ fn render_node_table(
         .hidden("EngineVersion", "ENGINE VERSION", |n| {
             description(n).engine.unwrap_or_default().version
         })
-        .hidden("Address", "ADDRESS", |n| {
-            n.status.as_ref().map_or("", |s| s.addr.as_str())
-        })
+        .hidden("Address", "ADDRESS", |n| n.addr())
         .hidden("SkepVersion", "SKEP VERSION", |n| {
             description(n).skep_version
         })
@@ -90,7 +88,7 @@ fn describe_node_problem(node: &Node) -> &str {
         _ if node.state() != NodeState::Ready => "",
         Some(_) if node.is_engine_unavailable() => "engine unavailable",
         Some(_) => "out of disk space",
-        None => node.status.as_ref().map_or("", |status| &status.message),
+        None => node.status_message(),
     }
 }
 

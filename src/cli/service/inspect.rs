@@ -28,8 +28,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let (services, result) = fetch_each(ui, &args.services, |name| client.service(name)).await;
     let is_on_any = |service: &Service| {
-        let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-        let is_attached = task.is_some_and(|task| !task.networks.is_empty());
+        let is_attached = service.task_spec().is_some_and(|t| !t.networks.is_empty());
         is_attached || !service.virtual_addresses.is_empty()
     };
     let networks = if services.iter().any(is_on_any) {

@@ -106,14 +106,13 @@ fn render_service_table(
             format_replicas(s, count(s), next_from_ns)
         })
         .visible("Image", "IMAGE", |s| {
-            let container = s.spec.as_ref().and_then(|spec| spec.container());
-            strip_digest(container.map_or("", |c| c.image.as_str())).to_owned()
+            strip_digest(s.container().map_or("", |c| c.image.as_str())).to_owned()
         })
         .visible("Ports", "PORTS", |s| {
             format_ports(s.published_ports(), PortMode::Ingress)
         })
         .hidden("Schedule", "SCHEDULE", format_schedule)
-        .hidden("NextRun", "NEXT RUN", |s| match next_run_time_ns(s) {
+        .hidden("NextRun", "NEXT RUN", |s| match s.next_run_at_ns() {
             0 => String::new(),
             at => human::rfc3339(at),
         })
@@ -130,14 +129,9 @@ fn mode_name(service: &Service) -> &'static str {
 
 /// Formats the schedule as `0 3 * * * Europe/Berlin`; empty if there is none.
 fn format_schedule(service: &Service) -> String {
-    let schedule = service.spec.as_ref().and_then(|s| s.schedule.as_ref());
-    schedule.map_or_else(String::new, |s| {
+    service.schedule().map_or_else(String::new, |s| {
         format!("{} {}", s.cron, s.timezone).trim_end().to_owned()
     })
-}
-
-fn next_run_time_ns(service: &Service) -> i64 {
-    service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns)
 }
 
 fn format_job_replicas(service: &Service, count: TaskCounts, next_from_ns: Option<i64>) -> String {
@@ -149,7 +143,7 @@ fn format_job_replicas(service: &Service, count: TaskCounts, next_from_ns: Optio
         let rest = total.saturating_sub(count.completed);
         (spec.max_concurrent().min(rest), total)
     };
-    let next = match (&spec.schedule, next_run_time_ns(service), next_from_ns) {
+    let next = match (&spec.schedule, service.next_run_at_ns(), next_from_ns) {
         _ if spec.stopped => ", stopped".to_owned(),
         (Some(schedule), ..) if schedule.suspended => ", suspended".to_owned(),
         (_, 0, _) | (_, _, None) => String::new(),
@@ -173,8 +167,7 @@ fn format_replicas(service: &Service, count: TaskCounts, next_from_ns: Option<i6
     } else {
         service.replicas()
     };
-    let placement = service.spec.as_ref().and_then(|spec| spec.placement());
-    let max = placement.map_or(0, |p| p.max_replicas);
+    let max = service.placement().map_or(0, |p| p.max_replicas);
     let mut text = format!("{}/{wanted}", count.running);
     if service.is_stopped() {
         text.push_str(" (stopped)");

@@ -172,7 +172,7 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         }
         if args.image.is_some() || args.pinning.should_force_resolve() {
             make_tag_explicit(&mut spec);
-            let before = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+            let before = service.task_spec();
             let task = task_mut(&mut spec);
             args.pinning.pin_image(ui, &client, task, before).await?;
         }

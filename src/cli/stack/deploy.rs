@@ -169,8 +169,7 @@ fn existing_task_spec<'a>(
     present: &'a DeployedStack,
     service: &DesiredService,
 ) -> Option<&'a TaskSpec> {
-    let now = present.services.get(&service.spec.name)?;
-    now.spec.as_ref()?.task.as_ref()
+    present.services.get(&service.spec.name)?.task_spec()
 }
 
 /// Creates missing networks.

@@ -20,8 +20,7 @@ pub const MISSING_LABEL: &str = "io.skep.import.missing-volumes";
 
 /// Refuses to start a service whose volumes the import could not adopt.
 pub fn require_adopted_volumes(service: &Service) -> Result<()> {
-    let labels = service.spec.as_ref().map(|spec| &spec.labels);
-    let missing = labels.and_then(|labels| labels.get(MISSING_LABEL));
+    let missing = service.label(MISSING_LABEL);
     let Some(volumes) = missing.filter(|_| service.is_stopped()) else {
         return Ok(());
     };
@@ -248,7 +247,7 @@ pub fn node_on_same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node>
     let manager = host_without_port(str_at_pointer(old, "/ManagerStatus/Addr"));
     let addresses = [str_at_pointer(old, "/Status/Addr"), manager];
     let likeness = |node: &Node| {
-        let address = node.status.as_ref().map_or("", |status| &status.addr);
+        let address = node.addr();
         let is_specific = !["", "0.0.0.0", "127.0.0.1"].contains(&address);
         (
             node.hostname().eq_ignore_ascii_case(host),

@@ -10,9 +10,7 @@ const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Returns the namespace and the name there.
 pub(super) fn namespaced_name(service: &Service) -> (&str, &str) {
-    let labels = service.spec.as_ref().map(|spec| &spec.labels);
-    let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
-    match stack.map(String::as_str) {
+    match service.label(STACK_LABEL) {
         None | Some("" | DEFAULT) => (DEFAULT, service.name()),
         Some(stack) => {
             let rest = service.name().strip_prefix(stack);

@@ -126,7 +126,7 @@ fn sync_replicas_and_images(object: &mut Value, service: &Service) {
         spec.insert("replicas".to_owned(), json!(service.replicas()));
     }
     let pointer = pod_template_pointer(str_at(object, "/kind"));
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let task = service.task_spec();
     if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
         template::copy_images_from_task(template, task);
     }

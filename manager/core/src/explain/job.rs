@@ -41,7 +41,7 @@ pub(super) fn job_run_notes(world: &World, service: &Service, now: Nanos) -> Vec
         notes.push(describe_run(run, now));
     }
     notes.extend(permanent_failure_note(world, service, now));
-    let Some(schedule) = job::schedule(service) else {
+    let Some(schedule) = service.schedule() else {
         return notes;
     };
     let zone = match schedule.timezone.as_str() {

@@ -104,7 +104,7 @@ pub(super) fn unknown_node_state_note(node: &Node, now: Nanos) -> Option<String>
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let ago = format_duration(now.saturating_sub(since));
     match node.state() {
-        NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
+        NodeState::Suspect if node.status_message() == LEADER_IN_DOUBT => Some(
             "is not responding, but is not marked down yet: the leader may be at fault, because \
              it stalled or lost contact with most nodes at once"
                 .to_owned(),

@@ -16,7 +16,7 @@ use crate::planner::backoff::{
     FAILURES_BEFORE_BACKOFF, is_recovering_from_failure, must_wait_before_scheduling,
 };
 use crate::planner::fit::probe::SchedulabilityChecker;
-use crate::planner::lookup::{node_name_or, status_error, status_message};
+use crate::planner::lookup::node_name_or;
 use crate::planner::restart_policy::current_restart_policy;
 use crate::planner::task_records::slot_tasks_oldest_first;
 use crate::planner::volumes::fence::blocking_predecessor;
@@ -27,7 +27,7 @@ use crate::text::{describe_outcome, format_duration, node_display_name};
 pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let service = world.service(&task.service_id);
     let nodes = nodes_of_tasks(world, std::slice::from_ref(task));
-    let error = status_error(task);
+    let error = task.status_error();
     let mut headline = format!("{} is {}", task.short_name(), task.state().word());
     if let Some(node) = world.node(&task.node_id) {
         headline.push_str(&format!(" on {}", node_display_name(node)));
@@ -103,7 +103,7 @@ pub(super) fn task_notes(
             notes.push(task_note(task, text));
         }
     }
-    match (status_error(task), status_message(task)) {
+    match (task.status_error(), task.status_message()) {
         ("", message) if task.state() == TaskState::Starting && !message.is_empty() => {
             notes.push(task_note(task, format!("is {message}")));
         }
@@ -176,7 +176,7 @@ pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     if let Some(message) = order::dependency_wait_message(task) {
         return Some(task_note(task, message.to_owned()));
     }
-    let error = |of: &Task| Some(status_error(of).to_owned()).filter(|error| !error.is_empty());
+    let error = |of: &Task| Some(of.status_error().to_owned()).filter(|error| !error.is_empty());
     let verdict = task.verdict.as_ref().map(|v| v.summary.clone());
     let before = || {
         let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));

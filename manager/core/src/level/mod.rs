@@ -17,7 +17,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 use skep_proto::kube::label_form;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Change, Node, Transaction, WriteRequest, change};
+use skep_proto::v1::{Change, Transaction, WriteRequest, change};
 use skep_proto::{Error, LEVEL, Result};
 
 use crate::descriptors::POOL;
@@ -181,8 +181,7 @@ fn remove_newer_fields(
 /// member of the Raft group knows, by its Raft id; 0: it has not been reached.
 pub fn outdated_managers(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String> {
     let name = |raft_id: u64| {
-        let has_id = |node: &Node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id);
-        let node = world.managers().find(|node| has_id(node))?;
+        let node = world.managers().find(|n| n.raft_id() == Some(raft_id))?;
         let version = node.description.as_ref().map(|d| d.skep_version.as_str());
         Some((node_name(node), version.unwrap_or_default()))
     };

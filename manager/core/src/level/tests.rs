@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{Kind, MessageDescriptor};
-use skep_proto::v1::{Cluster, ManagerStatus, NodeSeen, RaiseLevel};
+use skep_proto::v1::{Cluster, ManagerStatus, Node, NodeSeen, RaiseLevel};
 
 use super::*;
 use crate::testing::{NODE, Swarm, create, put, spec};

@@ -46,10 +46,8 @@ pub(crate) fn absence_tracking_period(cluster: &Cluster, now: Nanos) -> Option<&
 /// Returns how many nodes were lost at once, if they are half of all nodes or more; else 0. Those
 /// that said that they leave do not count.
 pub(crate) fn mass_outage_size(world: &World) -> usize {
-    let is_lost = |node: &&Arc<Node>| {
-        let said = node.status.as_ref().map_or("", |status| &status.message);
-        node.state() == NodeState::Down && said != LEFT
-    };
+    let is_lost =
+        |node: &&Arc<Node>| node.state() == NodeState::Down && node.status_message() != LEFT;
     let lost = world.nodes().filter(is_lost);
     let mut times: Vec<Nanos> = lost.map(|n| node_down_since(n)).collect();
     times.sort_unstable();

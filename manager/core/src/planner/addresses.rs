@@ -22,7 +22,6 @@ use super::fit::networks::{
     available_static_address, dynamically_addressed_networks, no_address_verdict, task_networks,
 };
 use super::fit::usage::host_port_key;
-use super::lookup::current_task_spec;
 use super::schedule::TaskGroup;
 use crate::state::network::{
     AddressRange, dual_stack_addrs, has_ingress_port, service_network_ids, task_network_ids,
@@ -93,7 +92,7 @@ pub(super) fn has_task_on_network(world: &World, service_id: &str, network_id: &
 
 /// Returns the virtual address that the user chose for the service on a network.
 pub(super) fn static_vip_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
-    let attachments = &current_task_spec(service)?.networks;
+    let attachments = &service.task_spec()?.networks;
     let attachment = attachments.iter().find(|a| a.network == network_id)?;
     Some(attachment.virtual_addr.as_str()).filter(|addr| !addr.is_empty())
 }

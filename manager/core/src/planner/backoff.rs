@@ -26,7 +26,7 @@ const TRY_NS_MAX: Nanos = 15 * SECOND_NS;
 /// Whether a task ended before it ran, because its image or container could
 /// not be obtained or started, or its dependencies were not met in time. `ran_ns`: how long it ran, if that is known.
 pub(super) fn failed_before_running(task: &Task, ran_ns: Option<Nanos>) -> bool {
-    let container = task.status.as_ref().and_then(|s| s.container.as_ref());
+    let container = task.container_status();
     match task.state() {
         TaskState::Rejected => true,
         TaskState::Failed if order::has_timed_out(task) => true,
@@ -108,7 +108,7 @@ fn backoff_reset_ns(policy: &RestartPolicy) -> Nanos {
 /// Returns whether the task replaces one that failed, and
 /// has not yet run for long enough to count as healthy.
 pub(crate) fn is_recovering_from_failure(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
-    let since = task.status.as_ref().map_or(0, |status| status.at_ns);
+    let since = task.status_at_ns();
     task.restarts.as_ref().is_some_and(|r| r.in_a_row > 0)
         && now.saturating_sub(since) <= backoff_reset_ns(policy)
 }

@@ -8,7 +8,6 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
 use super::hold::{slots_with_changed_holds, slots_with_holds};
-use super::lookup::status_applied_at;
 use super::settings::{
     configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
 };
@@ -215,7 +214,7 @@ impl DirtySet {
             && after.is_terminal()
         {
             self.ran_since
-                .insert(after.id().into(), status_applied_at(before));
+                .insert(after.id().into(), before.status_applied_at_ns());
         }
     }
 

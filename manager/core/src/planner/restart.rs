@@ -18,7 +18,6 @@ use super::disconnect::{ReplacementTime, has_delayed_replacement, replacement_ti
 use super::draft::PlanDraft;
 use super::fit::filter::TaskRequirements;
 use super::fit::{is_task_outdated, should_slot_have_task};
-use super::lookup::template_spec;
 use super::restart_policy::{
     current_restart_policy, may_restart, next_restart_history, restart_delay_start, task_end_time,
 };
@@ -36,7 +35,7 @@ const KILL_WAIT_NS_MAX: Nanos = 30 * SECOND_NS;
 /// Returns until when `task` waits for `before` to stop. `before` was told to stop
 /// when `task` was created or, at the latest, when its preparation ended or timed out.
 pub(crate) fn predecessor_stop_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
-    let spec = template_spec(service, before);
+    let spec = service.template_spec(before);
     let container = spec.and_then(|spec| spec.container.as_ref());
     let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
     let grace = spec.map_or(0, TaskSpec::stop_grace_ns);

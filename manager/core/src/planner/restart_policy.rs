@@ -4,20 +4,19 @@ use skep_proto::names::NOT_STARTED;
 use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, Task, TaskState};
 
 use super::backoff;
-use super::lookup::current_task_spec;
 use super::task_records::exited_without_stop_request;
 use crate::state::Nanos;
 
 /// Returns the service's current restart policy, which applies to tasks of every template.
 pub(crate) fn current_restart_policy(service: &Service) -> RestartPolicy {
-    let task = current_task_spec(service);
+    let task = service.task_spec();
     task.and_then(|t| t.restart).unwrap_or_default()
 }
 
 /// Whether `policy` allows another task to follow `task`.
 pub(crate) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
     let by_itself = exited_without_stop_request(task);
-    let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
+    let never_started = task.status_message() == NOT_STARTED;
     match policy.condition() {
         RestartCondition::None if never_started && !by_itself => true,
         // With this condition a global service's task is created again if it was

@@ -15,7 +15,6 @@ use super::draft::PlanDraft;
 use super::fit::filter::TaskRequirements;
 use super::fit::{is_task_outdated, should_slot_have_task};
 use super::home::home_node_from_tasks;
-use super::lookup::status_applied_at;
 use super::settings::rebalance_settings;
 use super::task_records::{exited_without_stop_request, occupies_slot};
 use super::{Planner, disconnect, hold, home, volumes};
@@ -229,7 +228,7 @@ fn slot_update_state(
                 && t.meta().created_at_ns >= began
                 && occupies_slot(service, t)
         };
-        let at = |t: &Arc<Task>| status_applied_at(t);
+        let at = |t: &Arc<Task>| t.status_applied_at_ns();
         // If the task was stopped before it ran, because its node was lost, the turn goes on.
         let through = |t: &&Arc<Task>| {
             exited_without_stop_request(t) || (t.state() == TaskState::Running && t.should_run())

@@ -15,7 +15,6 @@ use skep_proto::v1::{
 use super::filter::FilterTerms;
 use crate::planner::follow_image::is_auto_update_in_progress;
 use crate::resolve;
-use crate::state::node::desired_role;
 use crate::state::service::job;
 use crate::state::volume::nodes_equal_ignoring_volumes;
 use crate::state::{AppliedTransaction, Nanos, ObjectChange, World, update_phase};
@@ -271,7 +270,7 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
     let (action, node, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
-        let role = |n: &Node| desired_role(n).word();
+        let role = |n: &Node| n.desired_role().word();
         let (before, after) = (old.availability().word(), node.availability().word());
         add_changed_attribute(&mut attributes, "availability", before, after);
         add_changed_attribute(&mut attributes, "role", role(old), role(node));
@@ -328,10 +327,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
     let (action, service, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
-        let image = |s: &Service| {
-            let container = s.spec.as_ref().and_then(|spec| spec.container());
-            container.map_or("", |c| c.image.as_str()).to_owned()
-        };
+        let image = |s: &Service| s.container().map_or("", |c| c.image.as_str()).to_owned();
         let update = |s: &Service| update_phase::update_state(s).map_or("", NamedEnum::word);
         add_changed_attribute(&mut attributes, "image", image(old), image(service));
         let (before, after) = (old.replicas(), service.replicas());
@@ -388,7 +384,7 @@ fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableE
     let (action, task, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
-        let error = |t: &Task| t.status.as_ref().map_or(String::new(), |s| s.error.clone());
+        let error = |t: &Task| t.status_error().to_owned();
         let (before, after) = (old.state().word(), task.state().word());
         add_changed_attribute(&mut attributes, "state", before, after);
         let (before, after) = (old.desired().word(), task.desired().word());

@@ -18,7 +18,6 @@ use super::brief::to_service_summary;
 use super::filter::FilterTerms;
 use crate::state::World;
 use crate::state::network::network_ids_in_use;
-use crate::state::node::desired_role;
 use crate::{redact, resolve};
 
 const SELF: &str = "self";
@@ -143,13 +142,13 @@ fn filter_nodes<'a>(
     terms.check_allowed_values("membership", &["accepted", "pending"])?;
     Ok(world.nodes().filter(move |node| {
         let spec = node.spec.as_ref();
-        let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+        let engine = node.engine();
         terms.matches_prefix("id", node.id())
             && (terms.matches_prefix("name", node.hostname())
                 || terms.matches_prefix("name", resolve::node_name(node)))
             && terms.matches_all_labels("label", engine.map(|e| &e.labels))
             && terms.matches_all_labels("node.label", spec.map(|s| &s.labels))
-            && terms.matches_word("role", desired_role(node).word())
+            && terms.matches_word("role", node.desired_role().word())
             && terms.matches_word("membership", "accepted")
     }))
 }

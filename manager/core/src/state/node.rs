@@ -19,8 +19,7 @@ pub const NEWER_TERM: &str = "it refuses the managers, because it has seen term 
 
 /// Returns the term that a node has reported, if it refuses the leader's as outdated.
 pub fn reported_newer_term(node: &Node) -> Option<u64> {
-    let message = &node.status.as_ref()?.message;
-    message.strip_prefix(NEWER_TERM)?.parse().ok()
+    node.status_message().strip_prefix(NEWER_TERM)?.parse().ok()
 }
 
 /// Validates a node's spec.
@@ -40,12 +39,7 @@ pub fn next_certificate_role(node: &Node) -> Role {
     if node.manager.is_some() {
         return Role::Manager;
     }
-    desired_role(node)
-}
-
-/// Returns the role that the node's spec asks for.
-pub(crate) fn desired_role(node: &Node) -> Role {
-    node.spec.as_ref().map_or(Role::Worker, NodeSpec::role)
+    node.desired_role()
 }
 
 /// Parses the address of a manager, `HOST[:PORT]`, and returns it as `host:port`. Without a port, that

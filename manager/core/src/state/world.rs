@@ -138,7 +138,7 @@ impl World {
     /// Returns the spec that a task was created from; `None` once its service or template is removed.
     pub fn task_spec(&self, task: &Task) -> Option<&TaskSpec> {
         let service = self.service(&task.service_id)?;
-        service.template(task.template_version)?.task.as_ref()
+        service.template_spec(task)
     }
 
     /// Returns the secret with this id.

@@ -15,7 +15,7 @@ use skep_proto::{Code, Error, Result};
 use super::{Context, ExecutedWrite, check_version, patch_node, put_if_changed};
 use crate::resolve;
 use crate::state::cluster::trusted_roots_digest;
-use crate::state::node::{desired_role, next_certificate_role};
+use crate::state::node::next_certificate_role;
 use crate::state::{check, description, node};
 
 /// Changes a node's spec.
@@ -37,9 +37,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execute
         );
         return Err(Error::new(Code::Exists, message).at("name").on(object));
     }
-    if desired_role(found) == Role::Manager && spec.role() == Role::Worker {
+    if found.desired_role() == Role::Manager && spec.role() == Role::Worker {
         let nodes = context.world.nodes();
-        if nodes.filter(|n| desired_role(n) == Role::Manager).count() <= 1 {
+        if nodes.filter(|n| n.desired_role() == Role::Manager).count() <= 1 {
             let message = "attempting to demote the last manager of the swarm";
             let hint = "promote another node first: skep node promote NODE";
             return Err(Error::precondition(message).on(object).hint(hint));

@@ -6,7 +6,7 @@ use skep_proto::{Error, Result};
 
 use super::{Context, ExecutedWrite};
 use crate::resolve;
-use crate::state::node::{desired_role, next_certificate_role};
+use crate::state::node::next_certificate_role;
 use crate::state::node_removal::removal_changes;
 use crate::state::volume::volumes_with_current_copy_on;
 use crate::text::format_volume_names;
@@ -16,7 +16,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execute
     let found = resolve::node(context.world, &verb.node)?;
     let (id, name) = (found.id(), resolve::node_name(found));
     if next_certificate_role(found) == Role::Manager {
-        let still = if desired_role(found) == Role::Worker {
+        let still = if found.desired_role() == Role::Worker {
             " (it is being demoted: try again in a moment)"
         } else {
             ""

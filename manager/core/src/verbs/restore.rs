@@ -64,11 +64,10 @@ fn node_after_restore(old: &Arc<Node>, now: Nanos) -> Option<Node> {
         let why = "has not connected since the swarm was restored from a backup";
         (NodeState::Unknown, why, true)
     };
-    let addr = old.status.as_ref().map(|s| s.addr.clone());
     node.status = Some(NodeStatus {
         state: state.into(),
         message: message.to_owned(),
-        addr: addr.unwrap_or_default(),
+        addr: old.addr().to_owned(),
         since_ns: now,
         awaited,
     });

@@ -97,9 +97,7 @@ fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> V
     }
     let namesakes = context.world.nodes_named(node.hostname());
     namesakes
-        .filter(|old| {
-            old.is_awaiting_reconnect() && old.status.as_ref().is_some_and(|s| s.addr == addr)
-        })
+        .filter(|old| old.is_awaiting_reconnect() && old.addr() == addr)
         .map(|old| {
             patch_node(NodePatch {
                 id: old.id().to_owned(),

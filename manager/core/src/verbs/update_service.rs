@@ -207,7 +207,7 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
         return Err(Error::precondition(message).on(object).hint(hint));
     };
     let mut service = found.clone();
-    let before = job::schedule(found).cloned();
+    let before = found.schedule().cloned();
     // A service that was stopped in between stays stopped.
     previous.stopped = found.is_stopped();
     references::check_references_exist(context.world, &previous)?;

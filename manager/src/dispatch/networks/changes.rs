@@ -13,7 +13,7 @@ use skep_proto::v1::{
     AttachedContainer, Network, NetworkAddress, Node, NodeState, Service, Task, TaskState,
 };
 
-use super::tables::{data_path_addr, node_encryption_keys, reported_addrs, supports_ipv6};
+use super::tables::{node_encryption_keys, reported_addrs, supports_ipv6};
 
 /// Ids of network and service; or of network and node, for containers that are not tasks.
 pub type BackendKey = (String, String);
@@ -149,7 +149,7 @@ impl NetworkChanges {
         after: Option<&Node>,
     ) {
         let Some(node) = after.or(before) else { return };
-        let addr = |node: Option<&Node>| node.and_then(data_path_addr).map(str::to_owned);
+        let addr = |node: Option<&Node>| node.and_then(Node::data_path_addr).map(str::to_owned);
         let moved = addr(before) != addr(after);
         let is_up = |node: Option<&Node>| node.is_some_and(|n| n.state() != NodeState::Down);
         // Hosts choose between the keys of nodes with one address by which of them is up.

@@ -309,7 +309,7 @@ fn service_backends(
 /// Builds the entry of a node's containers on a network that are not tasks; `None` when there are
 /// none or the node is down.
 fn standalone_container_backends(node: &Node, network_id: &str) -> Option<Backends> {
-    let node_addr = data_path_addr(node).unwrap_or_default();
+    let node_addr = node.data_path_addr().unwrap_or_default();
     let endpoint = |container: &AttachedContainer| Endpoint {
         task_id: container.id.clone(),
         name: container.name.clone(),
@@ -349,7 +349,7 @@ fn build_task_endpoint(
     let aliases = attachments
         .filter(|a| a.network == network_id)
         .flat_map(|a| &a.aliases);
-    let node_addr = node.and_then(|n| data_path_addr(n)).unwrap_or_default();
+    let node_addr = node.and_then(|n| n.data_path_addr()).unwrap_or_default();
     let node_addrs = node.filter(|_| through).map(|n| reported_addrs(n).to_vec());
     let lost = node.is_none_or(|n| n.state() == NodeState::Down);
     let is_closed = service.is_some_and(|service| is_scaling_to_zero(service));
@@ -393,7 +393,7 @@ pub(super) fn reported_addrs(node: &Node) -> &[String] {
 fn peer_entry(node: &Node) -> Option<Peer> {
     Some(Peer {
         node_id: node.id().to_owned(),
-        addr: data_path_addr(node)?.to_owned(),
+        addr: node.data_path_addr()?.to_owned(),
         encryption: node_encryption_keys(node).cloned(),
         // A node that is down yields its address to any other, also to an older one that is back.
         since_ns: match node.state() {
@@ -407,11 +407,4 @@ fn peer_entry(node: &Node) -> Option<Peer> {
 pub(super) fn node_encryption_keys(node: &Node) -> Option<&Encryption> {
     let description = node.description.as_ref()?;
     description.encryption.as_ref()
-}
-
-/// Returns the address at which a host receives overlay traffic, if known.
-pub fn data_path_addr(node: &Node) -> Option<&str> {
-    let said = node.description.as_ref().map_or("", |d| &d.data_addr);
-    let seen = node.status.as_ref().map_or("", |s| &s.addr);
-    [said, seen].into_iter().find(|addr| !addr.is_empty())
 }

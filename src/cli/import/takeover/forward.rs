@@ -284,10 +284,11 @@ impl Takeover<'_> {
         old: &SourceSwarm,
         switch: &mut CutoverState<'_>,
     ) -> Result<()> {
+        // By the label, which a job has too although it is never on standby.
         let started = switch
             .services
             .iter()
-            .filter(|service| !has_standby_label(service));
+            .filter(|service| service.label(STANDBY_LABEL).is_none());
         let mut started: BTreeSet<&str> = started.map(Service::id).collect();
         let mut backends_started_at = None;
         let mut running = self.running_docker_services(old, switch.setup).await?;
@@ -456,12 +457,6 @@ impl CutoverState<'_> {
         }
         Ok(statuses)
     }
-}
-
-/// Whether the service still has the label of a standby, which a job has too.
-fn has_standby_label(service: &Service) -> bool {
-    let spec = service.spec.as_ref();
-    spec.is_some_and(|spec| spec.labels.contains_key(STANDBY_LABEL))
 }
 
 fn tasks_for_service<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {

@@ -100,15 +100,8 @@ impl Topology {
     /// Returns a node's address for overlay traffic.
     fn node_addr(&self, id: &str) -> String {
         let node = self.nodes.iter().find(|node| node.id() == id);
-        let said = node
-            .and_then(|n| n.description.as_ref())
-            .map(|d| &d.data_addr);
-        let seen = node.and_then(|n| n.status.as_ref()).map(|s| &s.addr);
-        let mut addrs = [said, seen].into_iter().flatten();
-        addrs
-            .find(|addr| !addr.is_empty())
-            .cloned()
-            .unwrap_or_default()
+        let addr = node.and_then(|node| node.data_path_addr());
+        addr.unwrap_or_default().to_owned()
     }
 
     /// Returns the service that publishes the destination, if that is a TCP port of a node.
@@ -150,8 +143,7 @@ impl Topology {
             ids.any(|id| source.addresses.iter().any(|a| a.network_id == id))
         };
         let finds = |service: &&Service, by_alias: bool| {
-            let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-            let mut near = task.into_iter().flat_map(|t| &t.networks);
+            let mut near = service.task_spec().into_iter().flat_map(|t| &t.networks);
             near.any(|on| {
                 let is_it = if by_alias {
                     on.aliases.iter().any(|a| a.eq_ignore_ascii_case(name))

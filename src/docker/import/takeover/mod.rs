@@ -48,8 +48,7 @@ impl TargetSwarm {
 
 /// Whether a takeover has created the service, and has not been verified.
 pub fn is_takeover_pending(service: &Service) -> bool {
-    let spec = service.spec.as_ref();
-    spec.is_some_and(|spec| spec.labels.contains_key(LABEL))
+    service.label(LABEL).is_some()
 }
 
 /// Iterates over the JSON array at `pointer`, which may be absent.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use skep_client::task_error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 use skep_proto::{Error, Result};
@@ -131,7 +130,7 @@ fn failure_reason(tasks: &[&Task]) -> Option<String> {
     }
     let failed = tasks.iter().filter(|task| has_failed(task));
     if let Some(task) = failed.max_by_key(|task| task.meta().created_at_ns) {
-        return match task_error(task) {
+        return match task.status_error() {
             "" => Some("the container exited".to_owned()),
             error => Some(error.to_owned()),
         };

@@ -75,7 +75,7 @@ fn blocking_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<Stri
     late.find_map(|task| {
         let verdict = task.verdict.as_ref().map(|own| own.summary.as_str());
         let failure = failures.previous_error(task);
-        let status = task.status.as_ref().map(|status| status.message.as_str());
+        let status = Some(task.status_message());
         let mut reasons = [verdict, failure, status].into_iter().flatten();
         let why = reasons.find(|why| !why.is_empty())?;
         Some(format!("{}: {why}", task.short_name()))

@@ -50,7 +50,7 @@ impl<'a> SlotFailures<'a> {
     /// Returns the error of the last task in the slot of `task`, if `task` is its restart.
     pub fn previous_error(&self, task: &Task) -> Option<&'a str> {
         task.restarts.as_ref().filter(|own| own.in_a_row > 0)?;
-        let error = &self.0.get(&slot_key(task))?.status.as_ref()?.error;
+        let error = self.0.get(&slot_key(task))?.status_error();
         (!error.is_empty()).then_some(error)
     }
 }

@@ -321,7 +321,7 @@ async fn pin_image(
             container.image
         ));
     }
-    let before = now.and_then(|now| now.spec.as_ref()?.task.as_ref());
+    let before = now.and_then(|now| now.task_spec());
     found.pin_container(name, task, before);
     None
 }

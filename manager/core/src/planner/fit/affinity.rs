@@ -11,7 +11,6 @@ use super::filter::TaskRequirements;
 use super::label::TopologyLabel;
 use super::usage::ClusterUsage;
 use crate::planner::collections::remove_member;
-use crate::planner::lookup::current_placement;
 use crate::state::World;
 
 /// Affinity rules of all services, by owner and by target.
@@ -62,7 +61,7 @@ impl Affinities {
     /// the service was removed, those whose rules may have named it.
     pub(crate) fn sync_service(&mut self, world: &World, service_id: &str) -> BTreeSet<ServiceId> {
         let service = world.service(service_id);
-        let placement = service.and_then(|s| current_placement(s));
+        let placement = service.and_then(|s| s.placement());
         let rules = placement.map(|p| p.affinities.clone()).unwrap_or_default();
         let old = self.of.remove(service_id).unwrap_or_default();
         let ended = old

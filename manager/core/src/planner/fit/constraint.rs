@@ -84,9 +84,7 @@ impl Constraint {
         let found = match &self.key {
             ConstraintKey::Id => node.id() == self.value,
             ConstraintKey::Hostname => same(node.hostname()),
-            ConstraintKey::Ip => {
-                self.matches_ip(node.status.as_ref().map_or("", |s| s.addr.as_str()))
-            }
+            ConstraintKey::Ip => self.matches_ip(node.addr()),
             ConstraintKey::Role => same(skep_proto::names::Words::word(node.role())),
             ConstraintKey::Os => same(platform().map_or("", |p| p.os.as_str())),
             ConstraintKey::Arch => {

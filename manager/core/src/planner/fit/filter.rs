@@ -14,7 +14,6 @@ use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normalize_arch};
 use super::generic::{GenericResourceRequest, ResourceShortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
-use crate::planner::lookup::{current_placement, current_task_spec};
 use crate::state::Id;
 use crate::state::network::{has_ingress_port, task_network_ids};
 use crate::text::{format_bytes, format_cpus};
@@ -114,7 +113,7 @@ impl RefusalReason {
 /// Returns the user-chosen addresses of a service, by network. Like
 /// its placement settings, they apply to tasks of every template.
 fn static_addresses_by_network(service: &Service) -> BTreeMap<String, Vec<String>> {
-    let task = current_task_spec(service);
+    let task = service.task_spec();
     let attachments = task.into_iter().flat_map(|t| &t.networks);
     let chosen = attachments.filter(|a| !a.addrs.is_empty());
     chosen
@@ -143,7 +142,7 @@ impl TaskRequirements {
         let ports = endpoint.into_iter().flat_map(|e| &e.ports);
         let host_ports = ports.filter(|p| p.mode() == PortMode::Host && p.published_port != 0);
         let networks = task.into_iter().flat_map(task_network_ids);
-        let placement = current_placement(service);
+        let placement = service.placement();
         let log_driver = task.and_then(|t| t.log_driver.as_ref());
         Self {
             service_id: service.id().to_owned(),
@@ -296,7 +295,7 @@ impl TaskRequirements {
     }
 
     fn check_plugins(&self, node: &Node) -> Result<(), RefusalReason> {
-        let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+        let engine = node.engine();
         let plugins = engine.map(|e| e.plugins.as_slice()).unwrap_or_default();
         let require = |plugin_type: &str, kind: &'static str, name: &str| {
             let mut of_type = plugins
@@ -407,15 +406,13 @@ fn required_permissions(task: &TaskSpec) -> NodePermissions {
 }
 
 fn required_platforms(service: &Service) -> Vec<Platform> {
-    let placement = current_placement(service);
+    let placement = service.placement();
     placement.map(|p| p.platforms.clone()).unwrap_or_default()
 }
 
 /// Returns the current constraints of a service.
 fn parse_constraints(service: &Service) -> Vec<Result<Constraint, String>> {
-    let texts = current_placement(service)
-        .into_iter()
-        .flat_map(|p| &p.constraints);
+    let texts = service.placement().into_iter().flat_map(|p| &p.constraints);
     let parse = |text: &String| Constraint::parse(text).map_err(|_| text.clone());
     texts.map(parse).collect()
 }

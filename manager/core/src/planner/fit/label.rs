@@ -37,10 +37,7 @@ impl TopologyLabel {
         let found = match self {
             Self::Host => return node.id(),
             Self::Node(name) => node.spec.as_ref().and_then(|s| s.labels.get(name)),
-            Self::Engine(name) => {
-                let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-                engine.and_then(|e| e.labels.get(name))
-            }
+            Self::Engine(name) => node.engine().and_then(|e| e.labels.get(name)),
             Self::Unknown => None,
         };
         found.map_or("", String::as_str)

@@ -10,7 +10,6 @@ use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskStat
 use super::filter::TaskRequirements;
 use super::generic::{AllocationsByKind, adjust_allocated_resources};
 use crate::planner::collections::{adjust_count, adjust_count_for_key, remove_member};
-use crate::planner::lookup::status_applied_at;
 use crate::state::{Id, IdMap, Nanos, SECOND_NS};
 
 /// How long a task's failure counts against its node.
@@ -279,7 +278,7 @@ impl ClusterUsage {
             return;
         }
         let since = now.saturating_sub(FAILURES_WINDOW_NS);
-        let at = status_applied_at(task);
+        let at = task.status_applied_at_ns();
         if at <= since || task.node_id.is_empty() {
             return;
         }

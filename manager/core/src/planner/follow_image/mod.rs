@@ -217,8 +217,7 @@ fn skipped_digests(service: &Service) -> impl Iterator<Item = &str> {
 
 /// Returns the digest of the service's present image, if it is pinned to one.
 pub(crate) fn current_digest(service: &Service) -> Option<&str> {
-    let container = service.spec.as_ref()?.container()?;
-    digest(&container.image)
+    digest(&service.container()?.image)
 }
 
 fn image_update_request(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
@@ -240,7 +239,7 @@ fn image_update_request(service: &Service, answer: &LookupResult) -> Option<Foll
         }
         LookupResult::Failed(why) | LookupResult::Limited(why, _) => (None, why.clone()),
     };
-    let container = service.spec.as_ref()?.container()?;
+    let container = service.container()?;
     Some(FollowImage {
         service: service.id().to_owned(),
         from: container.image.clone(),
@@ -284,7 +283,7 @@ pub fn record_rollback(service: &mut Service, why: &str, now: Nanos) {
 fn digest_being_rolled_back(service: &Service) -> Option<&str> {
     let previous = service.previous_spec.as_ref();
     let previous = previous.filter(|spec| spec.follow_image_ns > 0)?;
-    let (from, to) = (service.spec.as_ref()?.container()?, previous.container()?);
+    let (from, to) = (service.container()?, previous.container()?);
     let left = digest(&from.image)?;
     let is_same_tag = image::tracked_tag(from)? == image::tracked_tag(to)?;
     (is_same_tag && digest(&to.image) != Some(left)).then_some(left)
@@ -296,7 +295,7 @@ pub(crate) fn follow_status_after_update(
     before: &Service,
     after: &Service,
 ) -> Option<FollowedImage> {
-    let tag = |service: &Service| image::tracked_tag(service.spec.as_ref()?.container()?);
+    let tag = |service: &Service| image::tracked_tag(service.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
     let is_digest = |service| current_digest(service) == Some(last.digest.as_str());

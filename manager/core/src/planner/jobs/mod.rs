@@ -80,7 +80,7 @@ impl Planner {
             self.observe(&draft.put_service(changed));
             return true;
         }
-        let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
+        let next = service.next_run_at_ns();
         if next > 0 && !service.is_stopped() {
             self.dirty
                 .set_timer(next, TimerTarget::Service(service.id().into()));

@@ -86,7 +86,7 @@ impl Planner {
         if !goes_on && !task.is_terminal() {
             // A scheduled run keeps its task records. Any other run that was replaced is treated as
             // if it had never been requested.
-            let scheduled = job::schedule(service).is_some();
+            let scheduled = service.schedule().is_some();
             let (desired, because) = match (service.is_stopped(), scheduled) {
                 (true, _) => (TaskState::Shutdown, TaskActionCause::Stopped),
                 (false, true) => (TaskState::Shutdown, TaskActionCause::RunOver),

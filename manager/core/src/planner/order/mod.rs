@@ -16,7 +16,6 @@ use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
 use super::collections::remove_member;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
-use super::lookup::status_message;
 use super::task_records::new_task_status;
 use super::{DecisionReason, Planner};
 use crate::state::service::job::last_ended_run;
@@ -31,7 +30,7 @@ const GAVE_UP: &str = "gave up waiting";
 
 /// Whether the task has failed because its dependencies were not met in time.
 pub(super) fn has_timed_out(task: &Task) -> bool {
-    status_message(task) == GAVE_UP
+    task.status_message() == GAVE_UP
 }
 
 /// Gate of a service that depends on others. While it is closed, the service's tasks get no node.
@@ -262,7 +261,7 @@ fn format_waiting_message(unmet: &[&Dependency]) -> String {
 /// Returns the status message of a task that waits for
 /// its service's dependencies; `None` when it does not.
 pub fn dependency_wait_message(task: &Task) -> Option<&str> {
-    let message = status_message(task);
+    let message = task.status_message();
     (task.state() < TaskState::Assigned && message.starts_with(WAITING)).then_some(message)
 }
 
@@ -310,7 +309,7 @@ impl Planner {
             let Some(task) = draft.world.task(&task_id).cloned() else {
                 continue;
             };
-            let said = status_message(&task);
+            let said = task.status_message();
             if said != message && (!open || said.starts_with(WAITING)) {
                 notified += 1;
                 self.set_waiting_message(draft, &task, &message);

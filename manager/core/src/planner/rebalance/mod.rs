@@ -18,7 +18,7 @@ use super::fit::filter::TaskRequirements;
 use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
 use super::fit::usage::NodeUsage;
-use super::lookup::{current_placement, is_active_node};
+use super::lookup::is_active_node;
 use super::settings::is_binpack;
 pub use crate::compat::planner_rebalance::*;
 use crate::state::service::has_local_data;
@@ -47,8 +47,9 @@ pub struct TaskMove {
 /// Returns why rebalancing moves no task of the service, now or ever.
 pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
-    let strategy =
-        current_placement(service).map_or(PlacementStrategy::Unspecified, |p| p.strategy());
+    let strategy = service
+        .placement()
+        .map_or(PlacementStrategy::Unspecified, |p| p.strategy());
     let why = if spec.is_global() {
         "the service is global: each node has its own task"
     } else if spec.is_job() {

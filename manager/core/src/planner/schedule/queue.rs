@@ -10,7 +10,6 @@ use skep_proto::v1::{Service, Task, TaskState};
 
 use crate::planner::collections::remove_member;
 use crate::planner::fit::locality::{AllowedNodes, allowed_nodes};
-use crate::planner::lookup::current_placement;
 use crate::state::{Id, IdMap, World};
 
 /// Tasks with the same requirements: (service, task template version).
@@ -214,7 +213,7 @@ fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
 
 /// Returns the current priority of a service, which applies to tasks of every template.
 pub(super) fn service_priority(service: &Service) -> i32 {
-    current_placement(service).map_or(0, |p| p.priority)
+    service.placement().map_or(0, |p| p.priority)
 }
 
 #[cfg(test)]

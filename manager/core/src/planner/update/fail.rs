@@ -15,7 +15,6 @@ use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::Planner;
 use crate::planner::draft::{PlanDraft, UpdateFailures};
 use crate::planner::follow_image::{is_auto_update_in_progress, record_rollback};
-use crate::planner::lookup::{status_error, status_message};
 use crate::state::service::requires_task_replacement;
 use crate::state::service::sleep::was_woken_for_update;
 use crate::state::update_phase::{active_update_config, is_awaiting_promotion, started_at};
@@ -206,9 +205,9 @@ fn not_running_reason(task: &Task) -> Option<&str> {
     let message = if task.is_terminal() {
         ""
     } else {
-        status_message(task)
+        task.status_message()
     };
-    [verdict, status_error(task), message]
+    [verdict, task.status_error(), message]
         .into_iter()
         .find(|text| !text.is_empty())
 }

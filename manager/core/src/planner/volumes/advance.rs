@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, ContainerStatus, HealthCheck, NodeState, Task, TaskState, VolumeMove,
-    volume_copy::State, volume_move::Stage,
+    Change, HealthCheck, NodeState, Task, TaskState, VolumeMove, volume_copy::State,
+    volume_move::Stage,
 };
 
 use super::evacuate::must_leave_node;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::PlanDraft;
-use crate::planner::lookup::{is_down_or_gone, node_down_time, node_name_or, status_applied_at};
+use crate::planner::lookup::{is_down_or_gone, node_down_time, node_name_or};
 use crate::state::volume::{has_container_started, has_task_started};
 use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
@@ -79,10 +79,6 @@ struct MoveStateMachine<'a> {
     wake_at: Option<Nanos>,
 }
 
-fn main_container(task: &Task) -> Option<&ContainerStatus> {
-    task.status.as_ref()?.container.as_ref()
-}
-
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
     let container = world.task_spec(task)?.container.as_ref()?;
     let check = container.health.as_ref();
@@ -91,7 +87,7 @@ fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
 
 /// Whether the task has a health check, in its spec or in its image.
 fn has_health_check(world: &World, task: &Task) -> bool {
-    main_container(task).is_some_and(|container| !container.health.is_empty())
+    !task.health().is_empty()
         || health_check(world, task).is_some_and(|check| !check.test.is_empty())
 }
 
@@ -211,7 +207,7 @@ impl<'a> MoveStateMachine<'a> {
     fn tasks_on_target(&self) -> Vec<&'a Arc<Task>> {
         let state = &self.moving.state;
         let is_new = |task: &&Arc<Task>| {
-            task.node_id == state.to_node_id && status_applied_at(task) >= state.stopped_at_ns
+            task.node_id == state.to_node_id && task.status_applied_at_ns() >= state.stopped_at_ns
         };
         self.tasks.iter().copied().filter(is_new).collect()
     }
@@ -220,7 +216,7 @@ impl<'a> MoveStateMachine<'a> {
     /// running before.
     fn record_writes_on_target(&mut self, ran: impl Fn(&Task) -> bool) {
         for task in self.tasks_on_target() {
-            let main = main_container(task);
+            let main = task.container_status();
             // Without a health check, a container may serve as soon as it has started.
             let served = matches!(task.state(), TaskState::Running | TaskState::Complete)
                 || ran(task)
@@ -288,9 +284,9 @@ impl<'a> MoveStateMachine<'a> {
             let unchecked = live
                 .iter()
                 .filter(|task| !has_health_check(self.world, task));
-            let newest = unchecked.map(|task| status_applied_at(task)).max();
+            let newest = unchecked.map(|task| task.status_applied_at_ns()).max();
             if newest.is_none_or(|since| self.poll_deadline(since, STEADY_NS)) {
-                let up_at = live.iter().map(|task| status_applied_at(task)).max();
+                let up_at = live.iter().map(|task| task.status_applied_at_ns()).max();
                 self.moving.state.downtime_ns =
                     up_at.map_or(0, |at| at.saturating_sub(state.stopped_at_ns).max(0));
                 self.moving.complete(self.now);

@@ -6,7 +6,6 @@ use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskSpec, TaskState,
 
 use crate::planner::Planner;
 use crate::planner::draft::PlanDraft;
-use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_volume_locality;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
 use crate::state::{Nanos, SECOND_NS, World};
@@ -31,7 +30,7 @@ pub(super) fn self_fencing_timeout_ns(world: &World, service: &Service, task: &T
     if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
         return 0;
     }
-    let mut mounts = named_volumes(service, template_spec(service, task), task.slot);
+    let mut mounts = named_volumes(service, service.template_spec(task), task.slot);
     let writes = mounts.any(|(name, mount)| {
         !mount.read_only && world.volume(&name).is_some_and(|v| has_one_writer(v))
     });

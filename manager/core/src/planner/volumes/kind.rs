@@ -12,7 +12,6 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
 use skep_proto::volumes::is_shared_storage;
 
-use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_volume_locality;
 use crate::state::owner::has_stack_prefix;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
@@ -42,7 +41,7 @@ pub(super) fn volume_users<'a>(
         tasks.map(|t| (t.service_id.as_str(), t)).collect();
     let user = |task: &'a Arc<Task>| {
         let service = world.service(&task.service_id)?;
-        let own = named_volumes(service, template_spec(service, task), task.slot);
+        let own = named_volumes(service, service.template_spec(task), task.slot);
         let mut mounts = current_volumes(service, task.slot).chain(own);
         let (_, mount) = mounts.find(|(mounted, _)| mounted == name)?;
         Some(VolumeUser {

@@ -14,7 +14,7 @@ use skep_proto::volumes::UNLABELLED_PREFIX;
 
 use super::kind::{self, VolumeUser, set_owner, set_stack};
 use crate::planner::home;
-use crate::planner::lookup::{is_down_or_gone, status_applied_at};
+use crate::planner::lookup::is_down_or_gone;
 use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
 use crate::state::owner::has_stack_prefix;
@@ -183,7 +183,7 @@ fn last_used_node<'a>(
 ) -> Option<&'a Arc<Node>> {
     let used = tasks.iter().filter(|task| {
         has_used_volumes(task)
-            && (task.is_live() || volume.emptied_at_ns == 0 || status_applied_at(task) > volume.emptied_at_ns)
+            && (task.is_live() || volume.emptied_at_ns == 0 || task.status_applied_at_ns() > volume.emptied_at_ns)
             // Other services had copies of their own.
             && (!volume.was_per_node || volume.declared || task.service_name == volume.service_name)
             && volume.copy_on_node(&task.node_id).is_none()
@@ -192,7 +192,7 @@ fn last_used_node<'a>(
     let rank = |task: &Task| {
         let (is_live, is_service) = (task.is_live(), task.job_iteration == 0);
         let runs = is_live && task.state() == TaskState::Running;
-        (is_live, runs, is_service, status_applied_at(task))
+        (is_live, runs, is_service, task.status_applied_at_ns())
     };
     world.node(&used.max_by_key(|task| rank(task))?.node_id)
 }

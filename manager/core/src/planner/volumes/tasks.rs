@@ -13,7 +13,6 @@ use skep_proto::v1::{
 use super::fence::{blocking_predecessor, self_fencing_timeout_ns};
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::locality::excludes_node;
-use crate::planner::lookup::template_spec;
 use crate::planner::task_records::{NewTask, occupies_slot};
 use crate::planner::template_choice::template_for_restart;
 use crate::planner::{Planner, TaskActionCause, hold};
@@ -24,7 +23,7 @@ use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the sorted names of the volumes that a task mounts.
 fn mounted_volume_names(service: &Service, task: &Task) -> Vec<String> {
-    let spec = template_spec(service, task);
+    let spec = service.template_spec(task);
     let names = named_volumes(service, spec, task.slot).map(|(name, _)| name);
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -11,8 +11,7 @@ use crate::state::World;
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
-        let placement = service.spec.as_ref().and_then(|s| s.placement());
-        let most = placement.map_or(0, |p| p.max_replicas);
+        let most = service.placement().map_or(0, |p| p.max_replicas);
         if most == 0 {
             continue;
         }

@@ -43,7 +43,7 @@ fn must_leave_node(world: &World, task: &Task) -> bool {
 
 /// Whether tasks of the same task template may replace each other, as after a change of placement.
 fn tasks_may_overlap(service: &Service) -> bool {
-    let placement = service.spec.as_ref().and_then(|s| s.placement());
+    let placement = service.placement();
     let placed = placement.is_some_and(|p| !p.constraints.is_empty() || !p.platforms.is_empty());
     placed || service.update_status.is_some()
 }

@@ -128,7 +128,7 @@ pub(super) fn host_addrs(node: &Node) -> impl Iterator<Item = IpAddr> {
     let manager = node.manager.as_ref().map_or("", |m| m.addr.as_str());
     let manager = manager.rsplit_once(':').map_or("", |(host, _)| host);
     let manager = manager.trim_matches(['[', ']']);
-    let seen = node.status.as_ref().map_or("", |s| s.addr.as_str());
+    let seen = node.addr();
     let data = node.description.as_ref().map_or("", |d| &d.data_addr);
     let own = node.description.iter().flat_map(|d| &d.addrs);
     [manager, seen, data]

@@ -106,11 +106,6 @@ pub(in crate::state) fn canonicalize_cron(cron: &mut String, zone: &mut String) 
     }
 }
 
-/// Returns the schedule of a job, if it has one.
-pub(crate) fn schedule(service: &Service) -> Option<&Schedule> {
-    service.spec.as_ref().and_then(|s| s.schedule.as_ref())
-}
-
 fn recorded_runs(service: &Service) -> &[JobRun] {
     let status = service.schedule_status.as_ref();
     status.map_or(&[], |s| s.runs.as_slice())
@@ -145,7 +140,7 @@ pub fn active_runs(service: &Service) -> BTreeSet<u64> {
         return BTreeSet::new();
     }
     let mut active: BTreeSet<u64> = runs_in_progress(service).map(|r| r.iteration).collect();
-    if service.is_global() && schedule(service).is_none() {
+    if service.is_global() && service.schedule().is_none() {
         active.extend(recorded_runs(service).last().map(|r| r.iteration));
     }
     active
@@ -181,7 +176,8 @@ pub fn abort_runs(service: &mut Service, now: Nanos) {
 
 /// Drops the oldest finished job runs beyond the history limit. Always keeps the newest run.
 pub fn trim_history(service: &mut Service) {
-    let limit = schedule(service)
+    let limit = service
+        .schedule()
         .and_then(|s| s.history_limit)
         .unwrap_or(HISTORY_LIMIT_DEFAULT);
     let Some(status) = &mut service.schedule_status else {
@@ -202,7 +198,9 @@ pub fn trim_history(service: &mut Service) {
 /// Computes the time of the next scheduled run, unless
 /// the schedule is suspended or the job is stopped.
 pub fn plan_next_run(service: &mut Service, now: Nanos) {
-    let active = schedule(service).filter(|s| !s.suspended && !service.is_stopped());
+    let active = service
+        .schedule()
+        .filter(|s| !s.suspended && !service.is_stopped());
     let next = active.and_then(|s| CronSchedule::parse(&s.cron, &s.timezone).ok()?.next(now));
     let status = service.schedule_status.get_or_insert_default();
     status.next_at_ns = next.unwrap_or(0);
@@ -223,8 +221,8 @@ pub enum TriggerOutcome {
 
 /// Begins a run if the schedule is due; `None` if it is not.
 pub fn trigger_if_due(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
-    let planned = service.schedule_status.as_ref()?.next_at_ns;
-    let schedule = schedule(service)?.clone();
+    let planned = service.next_run_at_ns();
+    let schedule = service.schedule()?.clone();
     if planned == 0 || planned > now || schedule.suspended || service.is_stopped() {
         return None;
     }
@@ -271,7 +269,7 @@ pub fn start(service: &mut Service, now: Nanos) {
     if !service.is_job() {
         return;
     }
-    if schedule(service).is_some() || service.is_stopped() {
+    if service.schedule().is_some() || service.is_stopped() {
         plan_next_run(service, now);
     } else {
         abort_runs(service, now);
@@ -285,7 +283,7 @@ pub fn handle_update(service: &mut Service, before: Option<&Schedule>, now: Nano
     if !service.is_job() || service.is_stopped() {
         return;
     }
-    match schedule(service) {
+    match service.schedule() {
         None => {
             plan_next_run(service, now);
             start(service, now);
@@ -312,5 +310,7 @@ pub fn stop(service: &mut Service, now: Nanos) {
 
 /// Returns whether a job run may begin while another is in progress.
 pub fn concurrency(service: &Service) -> Concurrency {
-    schedule(service).map_or(Concurrency::Forbid, Schedule::concurrency)
+    service
+        .schedule()
+        .map_or(Concurrency::Forbid, Schedule::concurrency)
 }

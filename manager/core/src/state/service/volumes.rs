@@ -129,8 +129,7 @@ pub(crate) fn current_volumes(
     service: &Service,
     slot: u64,
 ) -> impl Iterator<Item = (String, &Mount)> {
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    named_volumes(service, task, slot)
+    named_volumes(service, service.task_spec(), slot)
 }
 
 /// Whether the service runs at most one task at a time, even under load.

@@ -47,7 +47,7 @@ pub(in super::super) fn count_tasks_in_monitor_period(
     if update.state() == Update::Updating {
         let settle_ns = stabilization_period_ns(workload);
         let is_fresh =
-            |task: &&Task| task_ready_time(task).saturating_add(settle_ns) > state.read_at_ns;
+            |task: &&Task| task.status_applied_at_ns().saturating_add(settle_ns) > state.read_at_ns;
         return count_stable_tasks(workload, state, new.filter(is_fresh));
     }
     let new = count_stable_tasks(workload, state, new);
@@ -76,7 +76,7 @@ pub(in crate::api) fn next_pod_available_time(kind: &str, state: &SwarmObjects) 
             active_update(workload.service).map_or(0, |_| stabilization_period_ns(&workload));
         let tasks = workload.tasks(state).iter();
         let at = tasks.filter_map(|task| {
-            let settled_at = task_ready_time(task).saturating_add(settle_ns);
+            let settled_at = task.status_applied_at_ns().saturating_add(settle_ns);
             Some(task_stable_time(&workload, task)?.max(settled_at))
         });
         at.filter(|at| *at > state.read_at_ns).min()
@@ -97,13 +97,8 @@ fn task_stable_time(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     Some(match takes {
         // At once, also if the clock of the leader is ahead of this host's: no event would tell of it later.
         0 => 0,
-        takes => task_ready_time(task).saturating_add(takes),
+        takes => task.status_applied_at_ns().saturating_add(takes),
     })
-}
-
-/// Returns when a task became ready, if it is.
-fn task_ready_time(task: &Task) -> i64 {
-    task.status.as_ref().map_or(0, |s| s.applied_at_ns)
 }
 
 fn min_ready_ns(workload: &Workload<'_>) -> i64 {

@@ -86,7 +86,7 @@ fn autoscaler_status(scaler: &Value, related: &RelatedWorkloads<'_>) -> Value {
     let load = load
         .and_then(|load| load.points.last())
         .filter(|point| point.tasks > 0);
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let task = service.task_spec();
     let metrics = metrics.as_array().into_iter().flatten().map(|metric| {
         let name = str_at(metric, "/resource/name");
         let percent = load.and_then(|load| average_utilization(name, load, task));
