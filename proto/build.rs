@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(&files, [&root])?;
     std::fs::write(out.join("skep.bin"), descriptors.encode_to_vec())?;
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
-    std::fs::write(out.join("nested.rs"), generate_size_tables(&pool))?;
+    std::fs::write(out.join("nested.rs"), generate_message_size_tables(&pool))?;
     tonic_prost_build::configure()
         // Maps in key order, so that an object has the same bytes on every manager.
         .btree_map(".")
@@ -49,13 +49,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .compile_fds(descriptors)?;
     let generated = out.join("skep.v1.rs");
     let code = std::fs::read_to_string(&generated)?;
-    std::fs::write(generated, add_default_methods(&code))?;
+    std::fs::write(generated, add_unimplemented_stubs(&code))?;
     Ok(())
 }
 
 /// Gives every method of the server traits a default body that answers `Unimplemented`. Tonic's
 /// `generate_default_stubs` would also drop the associated stream types, which implementers name.
-fn add_default_methods(code: &str) -> String {
+fn add_unimplemented_stubs(code: &str) -> String {
     const BODY: &str = r#" { Err(tonic::Status::unimplemented("this server lacks the method")) }"#;
     let mut stubbed = String::with_capacity(code.len());
     let mut in_signature = false;
@@ -77,7 +77,7 @@ fn add_default_methods(code: &str) -> String {
 /// Returns three tables for `src/access/memory_estimate.rs`: for each type of message its fields that contain
 /// messages, with the types of these; its size in memory; and for each gRPC method the type of its
 /// requests.
-fn generate_size_tables(pool: &DescriptorPool) -> String {
+fn generate_message_size_tables(pool: &DescriptorPool) -> String {
     let types: Vec<MessageDescriptor> = pool.all_messages().collect();
     let row = |message: &MessageDescriptor| types.iter().position(|known| known == message);
     let (mut nested, mut sizes) = (String::new(), String::new());

@@ -132,7 +132,7 @@ pub mod import {
     #[deprecated = "use `skep_compose::import`"]
     pub use skep_compose::import::{file, remarks};
     #[deprecated = "use `skep_kube::import::for_api`"]
-    pub use skep_kube::import::import_for_api as kube_objects;
+    pub use skep_kube::import::import_single_workload as kube_objects;
 
     #[deprecated = "use `skep_docker::import::plan`"]
     pub mod docker {
@@ -227,7 +227,7 @@ pub mod backup {
             fn items(self, each: impl FnMut(backup::Item)) -> Result<()> = for_each_item;
             fn piece(&mut self) -> Result<Option<Vec<u8>>> = next_chunk;
             fn name(&self) -> &str = file_name;
-            fn named(&self, error: Error) -> Error = annotate_error;
+            fn named(&self, error: Error) -> Error = error_with_file_name;
         }
     }
 
@@ -293,7 +293,7 @@ pub mod daemon {
     skep_proto::renamed! { fn small_pages() = crate::daemon::disable_huge_pages; }
 
     impl Settings {
-        skep_proto::renamed! { fn files_dir(&self) -> PathBuf = task_files_dir; }
+        skep_proto::renamed! { fn files_dir(&self) -> PathBuf = task_secrets_and_configs_dir; }
     }
 }
 

@@ -19,7 +19,7 @@ use skep_manager::identity::{
     BootstrapOptions, IdentityOptions, IdentityService, begin_rotation, bootstrap_swarm,
     needs_renewal, run_root_rotation_finisher,
 };
-use skep_manager::memory::MemorySwarm;
+use skep_manager::memory::InMemorySwarm;
 use skep_manager::seam::StateReader;
 use skep_proto::objects::Identified;
 use skep_proto::token::{JoinToken, root_digest};
@@ -40,7 +40,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// A swarm with one manager, which serves the identity service.
 struct Swarm {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     addr: SocketAddr,
     credentials: Credentials,
     /// The manager's data folder, kept while it runs.
@@ -81,7 +81,7 @@ impl Swarm {
             ..BootstrapOptions::default()
         })
         .unwrap();
-        let memory = MemorySwarm::new(World::default(), 64);
+        let memory = InMemorySwarm::new(World::default(), 64);
         memory.commit(&founding.request).unwrap();
         let files = CertificateFiles {
             cert_pem: founding.cert_pem,

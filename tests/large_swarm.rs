@@ -30,7 +30,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 fn leads(manager: &Manager) -> bool {
     let mut info = InfoResponse::default();
-    manager.fill_info(&mut info);
+    manager.fill_swarm_info(&mut info);
     info.leader
 }
 

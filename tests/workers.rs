@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use skep_core::state::World;
 use skep_manager::dispatch::Dispatcher;
 use skep_manager::identity::{BootstrapOptions, IdentityOptions, IdentityService, bootstrap_swarm};
-use skep_manager::memory::MemorySwarm;
+use skep_manager::memory::InMemorySwarm;
 use skep_manager::seam::StateReader;
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::*;
@@ -26,7 +26,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const LIMIT: Duration = Duration::from_secs(60);
 
 struct Swarm {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     addr: String,
     dispatcher: Dispatcher,
     _ends: DropGuard,
@@ -66,7 +66,7 @@ impl Swarm {
             ..BootstrapOptions::default()
         })
         .unwrap();
-        let memory = MemorySwarm::new(World::default(), 64);
+        let memory = InMemorySwarm::new(World::default(), 64);
         memory.commit(&founding.request).unwrap();
         let files = CertificateFiles {
             cert_pem: founding.cert_pem,

@@ -271,7 +271,7 @@ pub async fn be_manager(file: &Path) {
         tokio::time::sleep(LOOK).await;
         let world = manager.world();
         let mut info = InfoResponse::default();
-        manager.fill_info(&mut info);
+        manager.fill_swarm_info(&mut info);
         if version == world.version() && led == Some((info.leader, info.term)) {
             continue;
         }

@@ -51,7 +51,7 @@ async fn apply_autolock(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Resul
     let (lock, version) = (lock.transpose()?, cluster.meta().version);
     let changed = {
         let keys = keys.clone();
-        host::spawn_blocking(move || keys.apply_unlock_key(lock.as_ref(), version))
+        host::spawn_blocking(move || keys.apply_autolock_setting(lock.as_ref(), version))
             .await
             .map_err(|e| Error::internal(e.to_string()))??
     };

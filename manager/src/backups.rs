@@ -110,7 +110,7 @@ impl BackupScheduler {
                 pause = pause.max(HANDOVER.saturating_sub(led.1.elapsed()));
             }
             if pause.is_zero() {
-                let lost = leadership.wait_for(|next| !next.leads_in(now.term));
+                let lost = leadership.wait_for(|next| !next.is_leader_in_term(now.term));
                 let done = tokio::select! {
                     () = shutdown.cancelled() => return,
                     lost = lost => match lost {

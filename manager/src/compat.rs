@@ -87,7 +87,7 @@ pub mod consensus {
     impl StoreLocation {
         skep_proto::renamed! {
             fn snapshots(&self) -> PathBuf = snapshot_dir;
-            fn take_large_log(&self) -> bool = take_snapshot_trigger;
+            fn take_large_log(&self) -> bool = reset_log_size_if_snapshot_due;
             async fn closed(&self) = wait_until_closed;
         }
     }
@@ -342,13 +342,13 @@ pub mod keys {
 
     impl ManagerKeys {
         skep_proto::renamed! {
-            fn wrapped_with(&self, key: Option<&Key>) -> Result<()> = record_wrapping_key;
+            fn wrapped_with(&self, key: Option<&Key>) -> Result<()> = retain_only_wrapping_key;
             fn needs_level(&self, level: u32) -> Result<()> = record_schema_level;
             fn node_key(&self) -> watch::Receiver<Option<Key>> = watch_wrapping_key;
             fn node_keys_on_disk(&self) -> Vec<Key> = wrapping_keys_in_use;
             fn settle(&self, newest: KeyId) -> Result<()> = finish_rotation;
             fn lock_with(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool>
-                = apply_unlock_key;
+                = apply_autolock_setting;
         }
     }
 
@@ -392,7 +392,7 @@ pub mod manager {
             fn issue_to_itself(&self, csr_pem: &[u8], asked_for: Duration)
                 -> Option<Result<IssueResponse>> = self_issue_certificate;
             fn leads(&self) -> bool = is_leader;
-            fn describe(&self, info: &mut InfoResponse) = fill_info;
+            fn describe(&self, info: &mut InfoResponse) = fill_swarm_info;
             async fn is_let_go(&self, managers: &[String]) -> Result<bool> = was_removed_from_raft;
             async fn found(&self, request: WriteRequest, deadline: Instant) -> Result<()>
                 = bootstrap;
@@ -405,7 +405,7 @@ pub mod manager {
 
     skep_proto::renamed! {
         type Cut = crate::manager::NetworkPartition;
-        use EndMode = crate::manager::FailureMode;
+        use EndMode = crate::manager::InjectedFailure;
     }
 }
 

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::control;
-use crate::manager::{FailureMode, NetworkPartition};
+use crate::manager::{InjectedFailure, NetworkPartition};
 use crate::seam::StateReader;
 
 /// Packet filter of a manager's host.
@@ -27,13 +27,13 @@ pub trait HostIsolator: Send + Sync + 'static {
 }
 
 /// Serves the drills of one manager.
-pub(crate) struct DrillService {
+pub(crate) struct FailureDrillService {
     pub follow: Arc<dyn StateReader>,
-    pub end: mpsc::Sender<FailureMode>,
+    pub end: mpsc::Sender<InjectedFailure>,
     pub filter: OnceLock<Arc<dyn HostIsolator>>,
 }
 
-impl control::ManagerTerminator for DrillService {
+impl control::ManagerTerminator for FailureDrillService {
     fn end(
         &self,
         request: EndManagerRequest,
@@ -49,9 +49,9 @@ impl control::ManagerTerminator for DrillService {
             self.require_leader(request.term)?;
             let (begun, has_begun) = oneshot::channel();
             let mode = match request.mode() {
-                end_manager_request::Mode::Kill => FailureMode::Kill,
-                end_manager_request::Mode::Stop => FailureMode::Stop,
-                end_manager_request::Mode::Cut => FailureMode::Cut(NetworkPartition {
+                end_manager_request::Mode::Kill => InjectedFailure::Kill,
+                end_manager_request::Mode::Stop => InjectedFailure::Stop,
+                end_manager_request::Mode::Cut => InjectedFailure::Cut(NetworkPartition {
                     duration,
                     spared: caller,
                     begun,
@@ -69,7 +69,7 @@ impl control::ManagerTerminator for DrillService {
     }
 }
 
-impl DrillService {
+impl FailureDrillService {
     /// Fails unless this manager leads in `term`; 0: in any.
     fn require_leader(&self, term: u64) -> Result<()> {
         let leadership = self.follow.leadership().borrow().clone();
@@ -151,7 +151,7 @@ fn address_to_isolate(
     let mut tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
-    match tasks.find_map(|task| Some((task, task_isolation_risk(world, task)?))) {
+    match tasks.find_map(|task| Some((task, reason_unsafe_to_isolate(world, task)?))) {
         Some((task, risk)) => refuse(
             format!("task {} on {name} {risk}", task.short_name()),
             "choose a host without such tasks",
@@ -167,7 +167,7 @@ fn node_ip(node: &Node) -> Option<IpAddr> {
 }
 
 /// Returns why a task must not be given up while its container still runs.
-fn task_isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
+fn reason_unsafe_to_isolate(world: &World, task: &Task) -> Option<&'static str> {
     let service = world.service(&task.service_id)?;
     let spec = world.task_spec(task);
     let containers = spec.into_iter().flat_map(|spec| spec.containers());

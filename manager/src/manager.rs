@@ -35,7 +35,7 @@ pub use crate::compat::manager::*;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
 use crate::dispatch::Dispatcher;
-use crate::drill::{DrillService, HostIsolator};
+use crate::drill::{FailureDrillService, HostIsolator};
 use crate::http_api::HttpApi;
 pub use crate::http_api::HttpHandler;
 use crate::identity::{
@@ -62,7 +62,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Failure that a drill causes in a manager.
 #[derive(Debug)]
-pub enum FailureMode {
+pub enum InjectedFailure {
     /// The manager's process aborts.
     Kill,
     /// The manager's daemon is told to stop.
@@ -105,7 +105,7 @@ pub struct Config {
     /// Lifetime of certificates, ns, instead of the cluster's value, to test renewal.
     pub cert_expiry_ns: Option<i64>,
     /// Receives a drill's request to end this manager.
-    pub end: mpsc::Sender<FailureMode>,
+    pub end: mpsc::Sender<InjectedFailure>,
 }
 
 /// A running manager.
@@ -115,7 +115,7 @@ pub struct Manager {
     proposer: Proposer,
     control: ControlService,
     images: ImagesService,
-    drills: Arc<DrillService>,
+    drills: Arc<FailureDrillService>,
     http: Arc<HttpApi>,
     servers: tokio::sync::Mutex<Vec<JoinHandle<()>>>,
     shutdown: CancellationToken,
@@ -162,7 +162,7 @@ impl Manager {
         // Beside the Raft log, which is removed when this node is demoted.
         let audit = config.dir.with_file_name("audit");
         let audit = AuditLog::open(Some(audit), config.credentials.clone());
-        let drills = Arc::new(DrillService {
+        let drills = Arc::new(FailureDrillService {
             follow: follow.clone(),
             end: config.end.clone(),
             filter: Default::default(),
@@ -399,7 +399,7 @@ impl Manager {
     }
 
     /// Fills in the manager's fields of the swarm information.
-    pub fn fill_info(&self, info: &mut InfoResponse) {
+    pub fn fill_swarm_info(&self, info: &mut InfoResponse) {
         let world = self.consensus.world();
         let leadership = self.consensus.leadership().borrow().clone();
         let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);

@@ -22,7 +22,7 @@ use crate::seam::{Leadership, StateReader, StateWriter};
 
 /// Replicated state of a single manager, which applies writes at once. Tests set the fields to play
 /// the other managers.
-pub struct MemorySwarm {
+pub struct InMemorySwarm {
     /// The state. A change that is made here directly is not announced.
     pub state: Mutex<Arc<World>>,
     /// Announces transactions.
@@ -35,7 +35,7 @@ pub struct MemorySwarm {
     pub read_result: Mutex<Option<Result<Arc<World>>>>,
 }
 
-impl MemorySwarm {
+impl InMemorySwarm {
     /// Creates a swarm whose subscribers may lag by `feed_capacity` transactions.
     pub fn new(world: World, feed_capacity: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -108,7 +108,7 @@ impl MemorySwarm {
     }
 }
 
-impl StateReader for MemorySwarm {
+impl StateReader for InMemorySwarm {
     fn world(&self) -> Arc<World> {
         self.state.lock().clone()
     }
@@ -141,7 +141,7 @@ impl StateReader for MemorySwarm {
     }
 }
 
-impl StateWriter for MemorySwarm {
+impl StateWriter for InMemorySwarm {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         Box::pin(async move { self.commit(&request) })
     }

@@ -37,7 +37,7 @@ pub struct Leadership {
 
 impl Leadership {
     /// Whether this manager leads in `term`.
-    pub(crate) fn leads_in(&self, term: u64) -> bool {
+    pub(crate) fn is_leader_in_term(&self, term: u64) -> bool {
         self.is_self && self.term == term
     }
 }

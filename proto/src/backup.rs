@@ -27,12 +27,12 @@ const LINE_BYTES_MAX: usize = 128;
 const ENTRY_BYTES_MAX: u64 = 16 << 20;
 
 /// Returns the first line of a backup in the newest format.
-pub fn format_line() -> String {
-    format_line_for_level(FORMAT)
+pub fn format_version_line() -> String {
+    format_version_line_for_level(FORMAT)
 }
 
 /// Returns the first line of a backup of a state with this level.
-pub fn format_line_for_level(level: u32) -> String {
+pub fn format_version_line_for_level(level: u32) -> String {
     format!("skep backup {level} {}\n", env!("CARGO_PKG_VERSION"))
 }
 
@@ -241,7 +241,7 @@ mod tests {
 
     fn content() -> Vec<u8> {
         [
-            format_line().into_bytes(),
+            format_version_line().into_bytes(),
             encode_head(BackupHead {
                 version: 12,
                 ..BackupHead::default()
@@ -287,7 +287,7 @@ mod tests {
             assert!(read(&content[..length], 7).is_err(), "{length} bytes");
         }
         let one_less = [
-            format_line().into_bytes(),
+            format_version_line().into_bytes(),
             encode_head(BackupHead::default()),
             encode_object(service("a")),
             encode_end(2),
@@ -308,7 +308,7 @@ mod tests {
             entry: None,
         };
         let unknown = [
-            format_line().into_bytes(),
+            format_version_line().into_bytes(),
             encode_head(BackupHead::default()),
             role.encode_length_delimited_to_vec(),
         ];
@@ -333,7 +333,7 @@ mod tests {
                 .message
                 .contains("not a swarm backup")
         );
-        let huge = [format_line().as_bytes(), &[0xff; 9]].concat();
+        let huge = [format_version_line().as_bytes(), &[0xff; 9]].concat();
         assert!(read(&huge, 50).unwrap_err().message.contains("length"));
     }
 }

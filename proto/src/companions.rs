@@ -8,7 +8,7 @@ use crate::v1::{
 };
 
 /// Returns the reference to a container of a task or a service; an empty name is the main one.
-pub fn format_reference(task: &str, container: &str) -> String {
+pub fn format_container_reference(task: &str, container: &str) -> String {
     match container {
         "" => task.to_owned(),
         container => format!("{task}/{container}"),
@@ -17,7 +17,7 @@ pub fn format_reference(task: &str, container: &str) -> String {
 
 /// Splits a reference into that of the task or service, and the companion's name, which is empty
 /// for the main container.
-pub fn split_reference(reference: &str) -> (&str, &str) {
+pub fn split_container_reference(reference: &str) -> (&str, &str) {
     reference.split_once('/').unwrap_or((reference, ""))
 }
 
@@ -114,12 +114,12 @@ mod tests {
 
     #[test]
     fn a_reference_names_the_task_and_its_container() {
-        assert_eq!(format_reference("web.1", ""), "web.1");
+        assert_eq!(format_container_reference("web.1", ""), "web.1");
         assert_eq!(
-            split_reference(&format_reference("web.1", "proxy")),
+            split_container_reference(&format_container_reference("web.1", "proxy")),
             ("web.1", "proxy")
         );
-        assert_eq!(split_reference("web"), ("web", ""));
+        assert_eq!(split_container_reference("web"), ("web", ""));
     }
 
     #[test]

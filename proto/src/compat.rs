@@ -87,11 +87,11 @@ pub mod backup {
     use crate::v1::{BackupHead, Object};
 
     crate::renamed! {
-        fn first_line_of(level: u32) -> String = crate::backup::format_line_for_level;
+        fn first_line_of(level: u32) -> String = crate::backup::format_version_line_for_level;
         fn head(head: BackupHead) -> Vec<u8> = crate::backup::encode_head;
         fn object(object: Object) -> Vec<u8> = crate::backup::encode_object;
         fn end(objects: u64) -> Vec<u8> = crate::backup::encode_end;
-        fn first_line() -> String = crate::backup::format_line;
+        fn first_line() -> String = crate::backup::format_version_line;
     }
 
     impl Decoder {
@@ -111,8 +111,8 @@ pub mod bases {
 
 pub mod companions {
     crate::renamed! {
-        fn reference(task: &str, container: &str) -> String = crate::companions::format_reference;
-        fn split(reference: &str) -> (&str, &str) = crate::companions::split_reference;
+        fn reference(task: &str, container: &str) -> String = crate::companions::format_container_reference;
+        fn split(reference: &str) -> (&str, &str) = crate::companions::split_container_reference;
     }
 }
 
@@ -144,7 +144,7 @@ pub mod format {
     use std::path::Path;
 
     crate::renamed! {
-        fn forget(folder: &Path) -> io::Result<()> = crate::format::remove_marker;
+        fn forget(folder: &Path) -> io::Result<()> = crate::format::remove_version_marker;
         type Format = crate::format::DataDirFormat;
         type Step = crate::format::MigrationStep;
     }
@@ -154,7 +154,7 @@ pub mod human {
     use crate::v1::GenericResource;
 
     crate::renamed! {
-        fn exact(ns: i64) -> String = crate::human::exact_duration;
+        fn exact(ns: i64) -> String = crate::human::format_exact_duration;
         fn generic(resources: &[GenericResource]) -> String
             = crate::human::format_generic_resources;
     }
@@ -258,7 +258,7 @@ pub mod shares {
 
 pub mod suggest {
     crate::renamed! {
-        fn key(error: &str) -> Option<String> = crate::suggest::suggest_field;
+        fn key(error: &str) -> Option<String> = crate::suggest::suggest_for_unknown_field;
         fn unknown(what: &str, word: &str, known: &[&str]) -> String
             = crate::suggest::unknown_name_message;
     }
@@ -278,7 +278,7 @@ pub mod template {
         type Facts = crate::template::TemplateContext;
         type Fault = crate::template::TemplateError;
         fn has_any(text: &str) -> bool = crate::template::has_placeholder;
-        use Allowance = crate::template::TimeBudget;
+        use Allowance = crate::template::SharedValidationBudget;
         use Contents = crate::template::ContentSource;
         fn check(text: &str) -> Result<(), TemplateError> = crate::template::validate_field;
         fn check_file(data: &[u8]) -> Result<(), TemplateError> = crate::template::validate_file;
@@ -379,7 +379,7 @@ mod v1 {
 
     impl Task {
         crate::renamed! {
-            fn goal(&self) -> TaskState = target_state;
+            fn goal(&self) -> TaskState = desired_state_after_start;
             fn held(&self) -> &[NetworkAddress] = allocated_addresses;
         }
     }

@@ -77,7 +77,7 @@ impl Error {
 
     /// Sets the object that the error is about, unless it names one already.
     #[must_use]
-    pub fn or_on(self, object: impl Into<String>) -> Self {
+    pub fn with_default_object(self, object: impl Into<String>) -> Self {
         if self.object.is_empty() {
             self.on(object)
         } else {
@@ -101,7 +101,7 @@ impl Error {
 
     /// Sets the advice on what to do next, unless the error has some already.
     #[must_use]
-    pub fn or_hint(self, hint: impl Into<String>) -> Self {
+    pub fn with_default_hint(self, hint: impl Into<String>) -> Self {
         if self.hint.is_empty() {
             self.hint(hint)
         } else {

@@ -39,7 +39,7 @@ impl DataDirFormat {
                 .hint("the directory must be on a writable disk with free space; no data was lost")
         };
         let newest = self.steps.len() + 1;
-        let mut format = match self.read_marker(folder)? {
+        let mut format = match self.read_version_marker(folder)? {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
                 return Err(Error::precondition(format!(
@@ -60,12 +60,12 @@ impl DataDirFormat {
         for step in self.steps.iter().skip(format - 1) {
             step(folder).map_err(failed)?;
             format += 1;
-            self.write_marker(folder, format).map_err(failed)?;
+            self.write_version_marker(folder, format).map_err(failed)?;
         }
-        self.write_marker(folder, newest).map_err(failed)
+        self.write_version_marker(folder, newest).map_err(failed)
     }
 
-    fn read_marker(&self, folder: &Path) -> Result<Option<(usize, String)>> {
+    fn read_version_marker(&self, folder: &Path) -> Result<Option<(usize, String)>> {
         let path = folder.join(FILE);
         let unreadable = |why: &str| {
             Error::precondition(format!("cannot read {}: {why}", path.display())).hint(
@@ -88,7 +88,7 @@ impl DataDirFormat {
         Err(unreadable("the file contains no format version"))
     }
 
-    fn write_marker(&self, folder: &Path, format: usize) -> io::Result<()> {
+    fn write_version_marker(&self, folder: &Path, format: usize) -> io::Result<()> {
         let mut folders = DirBuilder::new();
         folders.recursive(true).mode(0o700).create(folder)?;
         let new = folder.join("format.new");
@@ -102,7 +102,7 @@ impl DataDirFormat {
 }
 
 /// Removes the name of the format. Idempotent.
-pub fn remove_marker(folder: &Path) -> io::Result<()> {
+pub fn remove_version_marker(folder: &Path) -> io::Result<()> {
     match fs::remove_file(folder.join(FILE)) {
         Err(error) if error.kind() != NotFound => Err(error),
         _ => Ok(()),
@@ -222,8 +222,8 @@ mod tests {
         FIRST.open(folder.path()).unwrap();
         assert!(named(folder.path()).starts_with("skep test 1 "));
         assert!(folder.path().join("one").exists());
-        remove_marker(folder.path()).unwrap();
-        remove_marker(folder.path()).unwrap();
+        remove_version_marker(folder.path()).unwrap();
+        remove_version_marker(folder.path()).unwrap();
         assert_eq!(named(folder.path()), "");
     }
 }

@@ -172,16 +172,16 @@ impl Quota {
     }
 
     /// Iterates over the amounts of a task's containers; 0 for one that does not set it.
-    pub fn container_amounts(self, spec: &ServiceSpec) -> impl Iterator<Item = i64> {
+    pub fn usage_per_container(self, spec: &ServiceSpec) -> impl Iterator<Item = i64> {
         let tasks = spec.task.iter();
         let all = tasks.flat_map(|task| {
             let others = task.companions.iter().map(|c| c.resources.as_ref());
             std::iter::once(task.resources.as_ref()).chain(others)
         });
-        all.map(move |resources| resources.map_or(0, |resources| self.container_amount(resources)))
+        all.map(move |resources| resources.map_or(0, |resources| self.container_usage(resources)))
     }
 
-    fn container_amount(self, resources: &ResourceRequirements) -> i64 {
+    fn container_usage(self, resources: &ResourceRequirements) -> i64 {
         let reserved = resources.reservations.unwrap_or_default();
         let limits = resources.limits.as_ref();
         match self {
@@ -203,7 +203,7 @@ impl Quota {
         let used = service.spec.iter().chain(previous).map(|spec| {
             let per_task = match self {
                 Self::Replicas => 1,
-                _ => self.container_amounts(spec).fold(0, i64::saturating_add),
+                _ => self.usage_per_container(spec).fold(0, i64::saturating_add),
             };
             per_task.saturating_mul(max_task_count(spec, nodes))
         });

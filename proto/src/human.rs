@@ -36,7 +36,7 @@ pub fn ago(now_ns: i64, then_ns: i64) -> String {
 }
 
 /// Formats an exact duration as Go does: `1m30s`, `1.5s`, `250ms`, `0s`.
-pub fn exact_duration(ns: i64) -> String {
+pub fn format_exact_duration(ns: i64) -> String {
     let sign = if ns < 0 { "-" } else { "" };
     let ns = ns.unsigned_abs();
     let fraction = |whole: u64, rest: u64, digits: usize, unit: &str| {
@@ -169,7 +169,7 @@ mod tests {
             (-5 * SECOND_NS, "-5s"),
         ];
         for (ns, text) in cases {
-            assert_eq!(exact_duration(ns), text);
+            assert_eq!(format_exact_duration(ns), text);
         }
     }
 

@@ -67,7 +67,7 @@ impl ResolvedImage {
     }
 
     /// Whether `before` ran this image, pinned by any of its ids or its digest.
-    fn matches_container(&self, before: &ContainerSpec) -> bool {
+    fn is_same_image_as(&self, before: &ContainerSpec) -> bool {
         if !self.pinned.is_empty() {
             return self.pinned == before.image;
         }
@@ -86,8 +86,7 @@ impl ResolvedImage {
         let same = before.filter(|before| {
             let before = before.container.as_ref();
             before.is_some_and(|b| {
-                strip_digest(&b.image) == strip_digest(&container.image)
-                    && self.matches_container(b)
+                strip_digest(&b.image) == strip_digest(&container.image) && self.is_same_image_as(b)
             })
         });
         if let Some(before) = same.and_then(|before| before.container.as_ref()) {

@@ -139,7 +139,7 @@ impl Task {
     }
 
     /// Returns the desired state once the task may start: COMPLETE for a job's task, else RUNNING.
-    pub fn target_state(&self) -> TaskState {
+    pub fn desired_state_after_start(&self) -> TaskState {
         if self.job_iteration == 0 {
             TaskState::Running
         } else {

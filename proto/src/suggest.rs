@@ -14,7 +14,10 @@ const TYPO_LEN_MIN: usize = 3;
 
 /// Returns the names that somebody who typed `typed` may have meant, as `shop_web or blog_web`: those
 /// that have it before or after a stack's `_`, or else differ from it by one typo.
-pub fn similar_names<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub fn format_similar_names<'a>(
+    typed: &str,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
     let typed = typed.as_bytes();
     let (mut scoped, mut mistyped) = (BTreeSet::new(), BTreeSet::new());
     for name in names {
@@ -36,7 +39,7 @@ impl Error {
     /// Replaces the hint by the `names` that resemble `typed`, if there are any.
     #[must_use]
     pub fn suggest<'a>(self, typed: &str, names: impl IntoIterator<Item = &'a str>) -> Self {
-        match similar_names(typed, names) {
+        match format_similar_names(typed, names) {
             Some(meant) => self.hint(format!("did you mean {meant}?")),
             None => self,
         }
@@ -95,7 +98,7 @@ pub fn closest_match<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
 
 /// Returns a suggestion such as `did you mean hostname?` for serde's error about an unknown field,
 /// which lists the known ones.
-pub fn suggest_field(error: &str) -> Option<String> {
+pub fn suggest_for_unknown_field(error: &str) -> Option<String> {
     let (_, rest) = error.split_once("unknown field `")?;
     let (word, rest) = rest.split_once('`')?;
     let known: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
@@ -123,7 +126,11 @@ mod tests {
             ("mail", None),
             ("", None),
         ] {
-            assert_eq!(similar_names(typed, names).as_deref(), meant, "{typed}");
+            assert_eq!(
+                format_similar_names(typed, names).as_deref(),
+                meant,
+                "{typed}"
+            );
         }
     }
 
@@ -143,14 +150,14 @@ mod tests {
     fn a_parsers_error_names_its_keys() {
         let error = "unknown field `hostnam`, expected one of `data-dir`, `hostname`";
         assert_eq!(
-            suggest_field(error),
+            suggest_for_unknown_field(error),
             Some("did you mean hostname?".to_owned())
         );
         let error = "unknown field `manager`, expected `managers`";
         assert_eq!(
-            suggest_field(error),
+            suggest_for_unknown_field(error),
             Some("did you mean managers?".to_owned())
         );
-        assert_eq!(suggest_field("missing field `name`"), None);
+        assert_eq!(suggest_for_unknown_field("missing field `name`"), None);
     }
 }

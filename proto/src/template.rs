@@ -171,16 +171,16 @@ pub fn validate_file(data: &[u8]) -> Result<(), TemplateError> {
 }
 
 thread_local! {
-    /// End of the time for the validations during a [`TimeBudget`].
+    /// End of the time for the validations during a [`SharedValidationBudget`].
     static ALLOWED_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Guard: while it lives, all validations on its thread share the time limit of one, because a spec has
 /// thousands of fields.
 #[derive(Debug)]
-pub struct TimeBudget(());
+pub struct SharedValidationBudget(());
 
-impl TimeBudget {
+impl SharedValidationBudget {
     /// Begins to count the time.
     pub fn begin() -> Self {
         ALLOWED_UNTIL.set(Some(Instant::now() + TIME_MAX));
@@ -188,7 +188,7 @@ impl TimeBudget {
     }
 }
 
-impl Drop for TimeBudget {
+impl Drop for SharedValidationBudget {
     fn drop(&mut self) {
         ALLOWED_UNTIL.set(None);
     }

@@ -246,7 +246,7 @@ impl DecryptedContent {
         match reader.read_to_end(&mut piece) {
             Ok(0) => Ok(None),
             Ok(_) => Ok(Some(piece)),
-            Err(error) => Err(self.annotate_error(Error::precondition(error.to_string()))),
+            Err(error) => Err(self.error_with_file_name(Error::precondition(error.to_string()))),
         }
     }
 
@@ -266,14 +266,17 @@ impl DecryptedContent {
         let mut decoder = backup::Decoder::default();
         while let Some(piece) = self.next_chunk()? {
             decoder.push(&piece);
-            while let Some(mut item) = decoder.next_item().map_err(|e| self.annotate_error(e))? {
+            while let Some(mut item) = decoder
+                .next_item()
+                .map_err(|e| self.error_with_file_name(e))?
+            {
                 if let backup::Item::Object(object) = &mut item {
                     label_form::to_label_form(object);
                 }
                 each(item);
             }
         }
-        decoder.finish().map_err(|e| self.annotate_error(e))
+        decoder.finish().map_err(|e| self.error_with_file_name(e))
     }
 
     /// Returns the file's name, as errors have it.
@@ -282,7 +285,7 @@ impl DecryptedContent {
     }
 
     /// Adds the file's name to an error about its content.
-    pub fn annotate_error(&self, error: Error) -> Error {
+    pub fn error_with_file_name(&self, error: Error) -> Error {
         add_file_name_to_error(&self.name, error)
     }
 }
@@ -318,7 +321,7 @@ mod tests {
     fn content() -> Vec<u8> {
         let head = skep_proto::v1::BackupHead::default();
         [
-            backup::format_line().into_bytes(),
+            backup::format_version_line().into_bytes(),
             backup::encode_head(head),
             backup::encode_end(0),
         ]

@@ -37,7 +37,7 @@ impl VolumeBackupMetadata {
             Ok(None) => return Err(VOLUME.mismatch_error(content.file_name())),
             Err(error) => format!("the backup is damaged or incomplete: {error}"),
         };
-        Err(content.annotate_error(Error::precondition(refused)))
+        Err(content.error_with_file_name(Error::precondition(refused)))
     }
 }
 

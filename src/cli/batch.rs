@@ -2,7 +2,7 @@
 
 use skep_proto::Result;
 
-use super::{CommandResult, exit_if_failed, if_found};
+use super::{CommandResult, exit_if_failed, none_if_not_found};
 use crate::ui::Ui;
 
 /// Whether any item has failed.
@@ -25,8 +25,8 @@ impl BatchOutcome {
     }
 
     /// Like [`Self::record`], but an object that does not exist is no failure.
-    pub fn record_if_found<T>(&mut self, ui: &mut Ui, result: Result<T>) -> Option<T> {
-        self.record(ui, if_found(result)).flatten()
+    pub fn record_ignoring_not_found<T>(&mut self, ui: &mut Ui, result: Result<T>) -> Option<T> {
+        self.record(ui, none_if_not_found(result)).flatten()
     }
 
     /// Returns an error if any item failed.

@@ -59,7 +59,7 @@ pub fn complete_node_names() -> Vec<CompletionCandidate> {
 }
 
 /// Returns the names of secrets or configs, for shell completion.
-pub fn complete_file_names(kind: Kind) -> Vec<CompletionCandidate> {
+pub fn complete_secret_or_config_names(kind: Kind) -> Vec<CompletionCandidate> {
     collect_candidates(|client| async move {
         let files = StoredSecretOrConfig::list(&client, kind, Vec::new()).await?;
         Ok(files.into_iter().map(|file| file.spec.name).collect())

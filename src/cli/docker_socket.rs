@@ -8,7 +8,7 @@ use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
 
 use super::{CommandResult, Session};
-use crate::daemon::docker_socket::{SocketLink, task_socket_path};
+use crate::daemon::docker_socket::{DockerSocketSymlink, task_docker_socket_path};
 use crate::ui::Ui;
 
 /// Interval of checks whether the daemon has acted.
@@ -36,9 +36,9 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         .hint("run the command on the target host, as root, with --context default")
         .into());
     };
-    let link = SocketLink::load(&local)?;
+    let link = DockerSocketSymlink::load(&local)?;
     let path = link.path().display();
-    let daemon_runs = accepts_connections(&task_socket_path(&local)).await;
+    let daemon_runs = accepts_connections(&task_docker_socket_path(&local)).await;
     match command {
         Command::Link if !daemon_runs => {
             return Err(Error::unavailable("the local daemon is not running")
@@ -79,7 +79,11 @@ async fn accepts_connections(socket: &Path) -> bool {
 }
 
 /// Waits until the daemon has created or removed the link.
-async fn wait_for_socket_link(link: &SocketLink, exists: bool, timeout: Duration) -> Result<()> {
+async fn wait_for_socket_link(
+    link: &DockerSocketSymlink,
+    exists: bool,
+    timeout: Duration,
+) -> Result<()> {
     let start = Instant::now();
     while link.exists() != exists {
         if start.elapsed() > timeout {

@@ -62,7 +62,7 @@ pub(crate) fn exit_if_failed(failed: bool) -> CommandResult {
 }
 
 /// Turns the error for an object that does not exist into `None`.
-pub(crate) fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(crate) fn none_if_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.code() == Code::NotFound => Ok(None),
         result => result.map(Some),

@@ -156,7 +156,7 @@ fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
     let mut rows = vec![header.iter().map(|h| (*h).to_owned()).collect::<Vec<_>>()];
     rows.extend(refusals.iter().map(|r| {
         vec![
-            format!("  {}", json::filter_name(r.filter())),
+            format!("  {}", json::scheduling_filter_name(r.filter())),
             r.nodes.to_string(),
             r.reason.clone(),
             or_if_empty(&r.nearest, "-").to_owned(),

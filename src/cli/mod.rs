@@ -55,7 +55,7 @@ use tokio::runtime::Builder;
 #[cfg(not(feature = "daemon"))]
 use client_only::{daemon, docker_socket};
 pub use error::{CommandError, CommandResult, Exit};
-use error::{exit_if_failed, if_found};
+use error::{exit_if_failed, none_if_not_found};
 pub use session::{Connection, Session};
 
 #[cfg(feature = "daemon")]

@@ -444,7 +444,7 @@ pub(super) mod tests {
         }
     }
 
-    fn example() -> (Vec<Task>, NameResolver) {
+    fn example_tasks_and_names() -> (Vec<Task>, NameResolver) {
         let mut failed = task(
             "aaaaaaaaaaaaaaaaa",
             1,
@@ -482,7 +482,7 @@ pub(super) mod tests {
 
     #[test]
     fn older_tasks_of_a_slot_hang_below_the_newest() {
-        let (tasks, names) = example();
+        let (tasks, names) = example_tasks_and_names();
         let text = TaskListFormat::default()
             .render(tasks, &names, NOW, None)
             .unwrap();
@@ -496,7 +496,7 @@ pub(super) mod tests {
 
     #[test]
     fn errors_are_truncated_only_on_narrow_terminals() {
-        let (tasks, names) = example();
+        let (tasks, names) = example_tasks_and_names();
         let narrow = TaskListFormat::default()
             .render(tasks.clone(), &names, NOW, Some(80))
             .unwrap();
@@ -513,7 +513,7 @@ pub(super) mod tests {
 
     #[test]
     fn templates_get_full_names_and_quiet_prints_only_ids() {
-        let (tasks, names) = example();
+        let (tasks, names) = example_tasks_and_names();
         let template = TaskListFormat {
             format: Some("{{.Name}} {{.Node}}".into()),
             ..TaskListFormat::default()

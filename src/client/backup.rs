@@ -44,7 +44,7 @@ impl Client {
         &self,
         requests: impl Stream<Item = RestoreRequest> + Send + 'static,
     ) -> Result<RestoreResponse> {
-        let mut local = self.daemon_client("swarm restore")?;
+        let mut local = self.local_daemon_client("swarm restore")?;
         match tokio::time::timeout(START_TIMEOUT, local.restore(requests)).await {
             Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(Error::timeout("the daemon did not respond in time")

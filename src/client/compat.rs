@@ -54,12 +54,12 @@ pub mod root {
             fn through(self, via: &'static str) -> Self = with_audit_source;
             fn control(&self) -> Result<ControlClient<Transport>> = control_client;
             fn images(&self) -> Result<ImagesClient<Transport>> = images_client;
-            fn local(&self, what: &str) -> Result<LocalClient<Transport>> = daemon_client;
+            fn local(&self, what: &str) -> Result<LocalClient<Transport>> = local_daemon_client;
             async fn demoted(&self, reference: &str) -> Result<bool> = wait_for_demotion;
             async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials>
                 = operator_credentials;
-            async fn renew(&self, verb: Verb) -> Result<WriteResponse> = write_and_bump_version;
-            async fn mark(&self) -> Result<StateMark> = state_version;
+            async fn renew(&self, verb: Verb) -> Result<WriteResponse> = write_bumping_object_version;
+            async fn mark(&self) -> Result<StateMark> = cluster_state_version;
             async fn plan(&self, verb: Verb) -> Result<PlanResponse> = dry_run_write;
             async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> = watch_events;
             async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>>
@@ -77,9 +77,9 @@ pub mod root {
             async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream>
                 = open_node_stream;
             async fn refused_write(&self, verb: Verb) -> Result<Option<Error>>
-                = write_permission_error;
+                = write_denial_reason;
             async fn refused_reach(&self, what: What) -> Result<Option<Error>>
-                = container_access_error;
+                = container_access_denial_reason;
             async fn check_reach(&self, reference: &str, what: What) -> Result<()>
                 = check_container_access;
         }
@@ -143,7 +143,7 @@ pub mod root {
 
     impl<'a> SlotHolds<'a> {
         skep_proto::renamed! {
-            async fn keep(&self) -> Error = keep_alive;
+            async fn keep(&self) -> Error = renew_until_lost;
         }
 
         #[deprecated = "use `acquire_hold`"]
@@ -154,7 +154,7 @@ pub mod root {
 
     impl<'a> VolumeCopyGuard<'a> {
         skep_proto::renamed! {
-            fn leaves_running(&self) -> Option<String> = container_left_running;
+            fn leaves_running(&self) -> Option<String> = container_not_to_be_stopped;
             async fn lost(&self) -> Error = wait_until_hold_lost;
         }
 

@@ -203,7 +203,7 @@ impl Contexts {
 pub fn parse(text: &str, from: &str) -> Result<Bundle> {
     let bundle: Bundle = serde_json::from_str(text).map_err(|e| {
         let written = "create one with skep context export NAME";
-        let hint = match suggest::suggest_field(&e.to_string()) {
+        let hint = match suggest::suggest_for_unknown_field(&e.to_string()) {
             Some(meant) => format!("{meant} {written}"),
             None => written.to_owned(),
         };

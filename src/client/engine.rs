@@ -35,7 +35,7 @@ impl Engine {
     }
 
     /// Returns the engine for a client that may not control this host.
-    pub fn restrict_access(mut self) -> Self {
+    pub fn for_unprivileged_client(mut self) -> Self {
         self.is_guarded = true;
         self
     }
@@ -188,7 +188,7 @@ mod tests {
 
     #[tokio::test]
     async fn guarded_engine_allows_only_public_reads() {
-        let engine = Engine::from_socket(Path::new("/nowhere.sock")).restrict_access();
+        let engine = Engine::from_socket(Path::new("/nowhere.sock")).for_unprivileged_client();
         let code = async |method: Method, target: &str| {
             engine
                 .send_without_body(method, target)

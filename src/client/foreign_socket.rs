@@ -31,7 +31,8 @@ pub(super) fn with_foreign_socket_check(transport: Transport, path: &Path) -> Tr
                 response.status() == StatusCode::OK && status != Some(tonic::Code::Unimplemented)
             });
             if !is_served
-                && let Ok(Some(error)) = tokio::time::timeout(PING_TIMEOUT, probe_http(path)).await
+                && let Ok(Some(error)) =
+                    tokio::time::timeout(PING_TIMEOUT, detect_http1_server(path)).await
             {
                 return Err(error.into());
             }
@@ -41,7 +42,7 @@ pub(super) fn with_foreign_socket_check(transport: Transport, path: &Path) -> Tr
 }
 
 /// Sends Docker's ping. Returns the error to report if it is answered in HTTP/1.
-async fn probe_http(path: PathBuf) -> Option<Error> {
+async fn detect_http1_server(path: PathBuf) -> Option<Error> {
     let mut stream = UnixStream::connect(&path).await.ok()?;
     let ping = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n";
     stream.write_all(ping).await.ok()?;

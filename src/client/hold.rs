@@ -93,7 +93,7 @@ impl<'a> SlotHolds<'a> {
     }
 
     /// Renews the holds; returns when one is lost, and never if there is none.
-    pub async fn keep_alive(&self) -> Error {
+    pub async fn renew_until_lost(&self) -> Error {
         if self.is_empty() {
             return std::future::pending().await;
         }

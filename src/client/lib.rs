@@ -200,7 +200,7 @@ impl Client {
             ..IssueOperatorRequest::default()
         });
         request.set_timeout(self.timeout);
-        let mut local = self.daemon_client("an operator certificate")?;
+        let mut local = self.local_daemon_client("an operator certificate")?;
         let issued = local.issue_operator(request).await?.into_inner();
         Credentials::from_pem(&issued.cert_pem, &issued.key_pem, &issued.root_pem)
             .map_err(|e| Error::internal(format!("invalid certificate: {e}")))
@@ -228,7 +228,7 @@ impl Client {
     }
 
     /// Returns the gRPC client of this host's daemon; refuses remote connections, naming `what`.
-    pub fn daemon_client(&self, what: &str) -> Result<LocalClient<Transport>> {
+    pub fn local_daemon_client(&self, what: &str) -> Result<LocalClient<Transport>> {
         if !self.is_local() {
             return Err(Error::precondition(format!(
                 "{what} is only available through a host's local daemon"
@@ -263,7 +263,7 @@ impl Client {
             let pause = delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.75));
             if deadline.saturating_duration_since(Instant::now()) <= pause {
                 let hint = "the swarm may have lost its quorum; check skep info";
-                return Err(error.or_hint(hint));
+                return Err(error.with_default_hint(hint));
             }
             self.current.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(pause).await;
@@ -283,7 +283,7 @@ impl Client {
     }
 
     /// Applies one write, and gives the updated object a new version even if nothing in it changes.
-    pub async fn write_and_bump_version(&self, verb: Verb) -> Result<WriteResponse> {
+    pub async fn write_bumping_object_version(&self, verb: Verb) -> Result<WriteResponse> {
         let mut request = new_write_request(verb);
         request.renew = true;
         call!(self, write, request.clone()).await
@@ -306,7 +306,7 @@ impl Client {
     }
 
     /// Returns a marker that changes whenever the swarm's state does.
-    pub async fn state_version(&self) -> Result<StateMark> {
+    pub async fn cluster_state_version(&self) -> Result<StateMark> {
         call!(self, mark, MarkRequest {}).await
     }
 
@@ -354,7 +354,7 @@ impl Client {
 
     /// Returns the status of this host's daemon.
     pub async fn info(&self) -> Result<InfoResponse> {
-        let mut local = self.daemon_client("info")?;
+        let mut local = self.local_daemon_client("info")?;
         self.call_with_timeout(local.info(InfoRequest {})).await
     }
 

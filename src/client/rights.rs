@@ -12,21 +12,21 @@ use super::{Client, filter_term};
 
 impl Client {
     /// Returns why the caller's role or scope does not allow a write; `None` if they do.
-    pub async fn write_permission_error(&self, verb: Verb) -> Result<Option<Error>> {
+    pub async fn write_denial_reason(&self, verb: Verb) -> Result<Option<Error>> {
         let write = WriteRequest {
             verb: Some(verb),
             ..WriteRequest::default()
         };
-        self.check_permission(Deed::Write(write), false).await
+        self.fetch_denial_reason(Deed::Write(write), false).await
     }
 
     /// Returns why the caller's role does not allow a way into containers; `None` if it does.
-    pub async fn container_access_error(&self, what: What) -> Result<Option<Error>> {
+    pub async fn container_access_denial_reason(&self, what: What) -> Result<Option<Error>> {
         let reach = Reach {
             what: Some(what),
             ..Reach::default()
         };
-        self.check_permission(Deed::Reach(reach), false).await
+        self.fetch_denial_reason(Deed::Reach(reach), false).await
     }
 
     /// Refuses a way into a container that the caller is about to take, as
@@ -37,7 +37,7 @@ impl Client {
             what: Some(what),
             ..Reach::default()
         };
-        let refused = self.check_permission(Deed::Reach(reach), true).await?;
+        let refused = self.fetch_denial_reason(Deed::Reach(reach), true).await?;
         refused.map_or(Ok(()), Err)
     }
 
@@ -57,7 +57,7 @@ impl Client {
             .into())
     }
 
-    async fn check_permission(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {
+    async fn fetch_denial_reason(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {
         let asked = CheckRightsRequest {
             deed: Some(deed),
             begins,

@@ -42,7 +42,7 @@ impl ValuePosition<'_> {
     /// Returns the absolute form of a path. URLs, `-` for standard input and paths that begin with
     /// an uninterpolated variable stay as they are.
     pub fn absolute_path(&self, text: &str) -> String {
-        let is_whole = text == "-" || text.starts_with('/') || is_remote_context(text);
+        let is_whole = text == "-" || text.starts_with('/') || is_remote_build_context(text);
         if is_whole || (self.unfilled && text.starts_with('$')) {
             return text.to_owned();
         }
@@ -85,7 +85,7 @@ pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
         ValueSchema::Either(_, shape) if node.is_collection() => canonicalize(node, shape, place)?,
         ValueSchema::Either(scalar, _) => canonicalize(node, scalar, place)?,
         _ if node.is_null() => node.clone(),
-        ValueSchema::Keys(_) => normalize_keys(node, shape, place)?,
+        ValueSchema::Keys(_) => normalize_schema_keys(node, shape, place)?,
         ValueSchema::Names(shape) => normalize_named_entries(node, shape, place)?,
         ValueSchema::NamesOrList(shape) => match node.as_seq() {
             None => normalize_named_entries(node, shape, place)?,
@@ -105,7 +105,7 @@ pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
                 Node::new(Value::Seq(vec![item]), &node.at)
             }
         },
-        ValueSchema::Pairs | ValueSchema::Options => normalize_pairs(node, place)?,
+        ValueSchema::Pairs | ValueSchema::Options => normalize_key_value_pairs(node, place)?,
         ValueSchema::Command => normalize_command(node, place)?,
         scalar => normalize_scalar(node, scalar, place)?,
     };
@@ -136,7 +136,11 @@ pub(crate) fn expect_scalar<'a>(
         .ok_or_else(|| type_mismatch_error(node, wanted, place))
 }
 
-fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_schema_keys(
+    node: &Node,
+    shape: &ValueSchema,
+    place: &ValuePosition<'_>,
+) -> Result<Node> {
     let entries = node
         .as_map()
         .ok_or_else(|| type_mismatch_error(node, "a mapping", place))?;
@@ -197,7 +201,7 @@ fn normalize_list(
 }
 
 /// Converts `KEY=value` items to a mapping; a key alone has a null value.
-fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_key_value_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let mut long = Map::new();
     match &node.value {
         Value::Map(entries) => {
@@ -286,7 +290,7 @@ fn parse_integer(text: &str) -> Option<i64> {
 }
 
 /// Whether `text` is a repository or archive URL, which Docker fetches, not a local path.
-pub(super) fn is_remote_context(text: &str) -> bool {
+pub(super) fn is_remote_build_context(text: &str) -> bool {
     let begins = [
         "https://",
         "http://",

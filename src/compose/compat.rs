@@ -115,7 +115,7 @@ pub mod root {
     use crate::Build;
 
     skep_proto::renamed! {
-        type FileOf = crate::DesiredFile;
+        type FileOf = crate::DesiredSecretOrConfig;
         type Loaded = crate::ComposeProject;
         use Disk = crate::LocalFileSystem;
         use Files = crate::FileSource;

@@ -189,7 +189,7 @@ impl Field {
         Some(match (self.kind, (self.get)(spec)?) {
             (_, Value::String(text)) => text,
             (Size, value) => human::bytes(value.as_i64()?),
-            (Duration, value) => human::exact_duration(value.as_i64()?),
+            (Duration, value) => human::format_exact_duration(value.as_i64()?),
             (_, value) => value.to_string(),
         })
     }

@@ -40,19 +40,20 @@ impl Variables<'_> {
 }
 
 /// Interpolates every scalar of a compose file's tree.
-pub fn expand_tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -> Result<()> {
+pub fn interpolate_tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -> Result<()> {
     match &mut node.value {
         Value::Text(written) if written.contains('$') => {
-            *written = expand_text(written, variables).map_err(|e| error_at(&node.at, path, e))?;
+            *written =
+                interpolate_text(written, variables).map_err(|e| error_at(&node.at, path, e))?;
         }
         Value::Seq(items) => {
             for (i, item) in items.iter_mut().enumerate() {
-                expand_tree(item, &format!("{path}[{i}]"), variables)?;
+                interpolate_tree(item, &format!("{path}[{i}]"), variables)?;
             }
         }
         Value::Map(entries) => {
             for (key, entry) in entries {
-                expand_tree(entry, &join_path(path, key), variables)?;
+                interpolate_tree(entry, &join_path(path, key), variables)?;
             }
         }
         _ => {}
@@ -61,11 +62,11 @@ pub fn expand_tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -
 }
 
 /// Interpolates one text; the error says what is wrong with it.
-pub fn expand_text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
-    expand_at_depth(text, variables, 0)
+pub fn interpolate_text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
+    interpolate_at_depth(text, variables, 0)
 }
 
-fn expand_at_depth(
+fn interpolate_at_depth(
     text: &str,
     variables: &mut Variables<'_>,
     depth: usize,
@@ -84,14 +85,14 @@ fn expand_at_depth(
             let (inside, after) = split_at_closing_brace(after).ok_or_else(|| {
                 format!("{text:?}: unterminated ${{; use $$ for a literal dollar sign")
             })?;
-            out.push_str(&expand_expression(inside, variables, depth)?);
+            out.push_str(&interpolate_expression(inside, variables, depth)?);
             rest = after;
         } else {
             let (name, after) = split_variable_name(after);
             if name.is_empty() {
                 out.push('$');
             } else {
-                out.push_str(&expand_expression(name, variables, depth)?);
+                out.push_str(&interpolate_expression(name, variables, depth)?);
             }
             rest = after;
         }
@@ -138,7 +139,7 @@ fn is_password_hash(text: &str) -> bool {
             .any(|field| split_variable_name(field).0.is_empty())
 }
 
-fn expand_expression(
+fn interpolate_expression(
     inside: &str,
     variables: &mut Variables<'_>,
     depth: usize,
@@ -161,15 +162,15 @@ fn expand_expression(
         (Some('-' | '?'), Some(found)) => Ok(found),
         // Docker Swarm takes defaults literally, and its stacks have password hashes there.
         (Some('-'), None) if is_password_hash(chars.as_str()) => Ok(chars.as_str().to_owned()),
-        (Some('-'), None) => expand_at_depth(chars.as_str(), variables, depth + 1),
+        (Some('-'), None) => interpolate_at_depth(chars.as_str(), variables, depth + 1),
         (Some('?'), None) => {
-            let why = expand_at_depth(chars.as_str(), variables, depth + 1)?;
+            let why = interpolate_at_depth(chars.as_str(), variables, depth + 1)?;
             Err(match why.as_str() {
                 "" => format!("required variable {name} is not set"),
                 why => format!("required variable {name} is not set: {why}"),
             })
         }
-        (Some('+'), Some(_)) => expand_at_depth(chars.as_str(), variables, depth + 1),
+        (Some('+'), Some(_)) => interpolate_at_depth(chars.as_str(), variables, depth + 1),
         (Some('+'), None) => Ok(String::new()),
         _ => Err(format!(
             "${{{inside}}}: the name can only be followed by ':-', '-', ':?', '?', ':+' or '+'"
@@ -193,7 +194,7 @@ mod tests {
             unset: &mut unset,
             left: &mut 100,
         };
-        expand_text(written, variables)
+        interpolate_text(written, variables)
     }
 
     #[test]

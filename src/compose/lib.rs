@@ -36,7 +36,7 @@ mod yaml;
 
 pub use crate::compat::root::*;
 pub use convert::{
-    Build, DesiredFile, DesiredService, IMAGE, NAMESPACE, OF_THE_ENGINE, Stack, convert,
+    Build, DesiredSecretOrConfig, DesiredService, IMAGE, NAMESPACE, OF_THE_ENGINE, Stack, convert,
 };
 pub use files::{FileSource, LocalFileSystem};
 pub use load::{ComposeProject, Options, load};

@@ -108,7 +108,7 @@ pub fn load(files: &dyn FileSource, options: &Options) -> Result<ComposeProject>
     let more = loader.lookup_variable(&scope, "COMPOSE_PROFILES");
     let more = more.unwrap_or_default();
     active.extend(more.split(',').map(|p| p.trim().to_owned()));
-    profiles::select_services(&mut tree, &active)?;
+    profiles::remove_inactive_services(&mut tree, &active)?;
     let mut variables = scope;
     for (name, value) in loader.included.take() {
         variables.entry(name).or_insert(value);
@@ -288,7 +288,9 @@ impl Loader<'_> {
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
-                .map_err(|e| e.or_hint(format!("the file is included at {}", include.at)))?;
+                .map_err(|e| {
+                    e.with_default_hint(format!("the file is included at {}", include.at))
+                })?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
                 sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
@@ -300,7 +302,7 @@ impl Loader<'_> {
     }
 
     /// Loads a file that services extend, without what it includes.
-    fn load_base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
+    fn load_extended_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
         let folder = path.parent().unwrap_or(path);
         let mut whole = Node::new_mapping([], &SourceLocation::default());
         for (_, node) in self.read_documents(&[path.to_owned()])? {
@@ -332,7 +334,7 @@ impl Loader<'_> {
             unset: &mut unset,
             left: &mut left,
         };
-        interpolate::expand_tree(node, path, variables)
+        interpolate::interpolate_tree(node, path, variables)
     }
 
     /// Interpolates a document and expands its short forms.
@@ -348,15 +350,22 @@ impl Loader<'_> {
         self.interpolate(&mut node, "", scope)?;
         let mut node = canonicalize(&node, &schema::FILE, &self.root_position(folder))?;
         for service in node.values_mut("services") {
-            self.inherit_variables(service.get_map_mut("environment"), scope);
+            self.fill_unset_from_environment(service.get_map_mut("environment"), scope);
             let build = service.as_map_mut().and_then(|keys| keys.get_mut("build"));
-            self.inherit_variables(build.and_then(|build| build.get_map_mut("args")), scope);
+            self.fill_unset_from_environment(
+                build.and_then(|build| build.get_map_mut("args")),
+                scope,
+            );
         }
         Ok(node)
     }
 
     /// Fills in the caller's values for names without a value.
-    fn inherit_variables(&self, variables: Option<&mut Map>, scope: &BTreeMap<String, String>) {
+    fn fill_unset_from_environment(
+        &self,
+        variables: Option<&mut Map>,
+        scope: &BTreeMap<String, String>,
+    ) {
         for (name, value) in variables.into_iter().flatten() {
             if value.is_null()
                 && value.over == MergeMode::Merge
@@ -418,9 +427,9 @@ impl Loader<'_> {
             None => (tree, path),
             Some(file) => {
                 other_path = PathBuf::from(file);
-                other = self
-                    .load_base_file(&other_path, scope)
-                    .map_err(|e| e.or_hint(format!("the service is extended at {}", extends.at)))?;
+                other = self.load_extended_file(&other_path, scope).map_err(|e| {
+                    e.with_default_hint(format!("the service is extended at {}", extends.at))
+                })?;
                 (&other, other_path.as_path())
             }
         };

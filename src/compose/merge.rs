@@ -19,7 +19,7 @@ fn merge_values(base: Node, over: Node, shape: &ValueSchema) -> Node {
     match shape {
         _ if over.over != MergeMode::Merge => return over,
         ValueSchema::Whole(ValueSchema::List(item, Some(identity))) => {
-            return replace_list(base, over, item, *identity);
+            return replace_list_merging_matches(base, over, item, *identity);
         }
         // A null command in the override restores the image's command.
         ValueSchema::Whole(_) | ValueSchema::Command => return over,
@@ -82,7 +82,12 @@ fn assignment_key(item: &Node) -> Option<&str> {
 }
 
 /// Returns the override's list, with each item merged into the base's item of the same identity.
-fn replace_list(base: Node, over: Node, shape: &ValueSchema, identity: MergeKeyFn) -> Node {
+fn replace_list_merging_matches(
+    base: Node,
+    over: Node,
+    shape: &ValueSchema,
+    identity: MergeKeyFn,
+) -> Node {
     let Value::Seq(new) = over.value else {
         return base;
     };

@@ -8,7 +8,7 @@ use skep_proto::suggest;
 use super::tree::{Node, error_at, join_path};
 
 /// Removes inactive services, and the secrets and configs that only those use.
-pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
+pub fn remove_inactive_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
     let all = profiles.contains("*");
     let mut gone: Vec<Node> = Vec::new();
     if let Some(services) = tree.get_map_mut("services") {

@@ -128,7 +128,7 @@ pub fn apply_skep_extension(
     spec.follow_image_ns = view.get("follow_image").parse_duration()?.unwrap_or(0);
     make_tag_explicit(spec);
     apply_disconnect_policy(spec, view)?;
-    apply_rollout(spec, view)?;
+    apply_canary_and_deadline(spec, view)?;
     let task = spec.task.get_or_insert_default();
     if let Some(container) = &mut task.container {
         fields::read_fields_into_spec(container, view, "x-skep.")?;
@@ -212,7 +212,7 @@ fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Resul
     Ok(())
 }
 
-fn apply_rollout(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {
+fn apply_canary_and_deadline(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {
     let deadline = view.get("progress_deadline").parse_duration()?;
     let canary = view.get("canary").parse_number()?;
     let auto_promote = view.get("auto_promote").is_true();

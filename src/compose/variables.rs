@@ -137,7 +137,7 @@ impl EnvFileParser<'_> {
             left,
         };
         let made =
-            interpolate::expand_text(value, variables).map_err(|e| self.error_at(line, e))?;
+            interpolate::interpolate_text(value, variables).map_err(|e| self.error_at(line, e))?;
         self.warnings.extend(unset.into_iter().map(|name| {
             format!(
                 "{}:{line}: the variable {name} is not set: defaulting to an empty string; use \

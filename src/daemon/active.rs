@@ -126,7 +126,7 @@ impl ActiveNode {
             credentials.clone(),
             managers,
         );
-        config.files_dir = host.settings.task_files_dir();
+        config.files_dir = host.settings.task_secrets_and_configs_dir();
         config.registry_config = Some(registry_config_path());
         config.remove_images_after = host.settings.remove_images_after;
         config.peer_addr = host.settings.peer_port.map(|port| {
@@ -137,7 +137,7 @@ impl ActiveNode {
         config.data_addr.clone_from(&node.data_addr);
         config.generic.clone_from(&host.settings.generic);
         let given = config.managers.clone();
-        let task_socket = docker_socket::active_task_socket_path(&host.settings);
+        let task_socket = docker_socket::bound_task_docker_socket_path(&host.settings);
         let worker = match Worker::start_with_socket(config, task_socket).await {
             Ok(worker) => worker,
             Err(error) => {
@@ -278,7 +278,7 @@ impl ActiveNode {
             &self.renewal,
         ));
         if let Some(manager) = self.manager() {
-            manager.fill_info(info);
+            manager.fill_swarm_info(info);
         } else if let Some(error) = self.manager_failure() {
             info.warnings.push(format!("{error} ({})", error.hint));
         }
@@ -409,7 +409,7 @@ async fn sync_node_key_encryption(
                 return Ok(false);
             };
             let was_unencrypted = node.host.certificates.set_wrapping_key(wrap.as_ref())?;
-            keys.record_wrapping_key(wrap.as_ref())?;
+            keys.retain_only_wrapping_key(wrap.as_ref())?;
             Ok(was_unencrypted)
         });
         let failed = match wrapped.await {

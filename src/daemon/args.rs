@@ -161,7 +161,7 @@ pub struct Settings {
 impl Settings {
     /// Directory for the secrets and configs of tasks, which are never written to the data
     /// directory. It is beside the socket, on most hosts in a tmpfs.
-    pub fn task_files_dir(&self) -> PathBuf {
+    pub fn task_secrets_and_configs_dir(&self) -> PathBuf {
         self.socket.with_extension("files")
     }
 
@@ -306,7 +306,7 @@ fn read_config_file(named: Option<&Path>) -> Result<Args> {
     toml::from_str(&text).map_err(|error| {
         let error = error.to_string();
         let keys = "the file's keys must match the daemon's flag names: see skep daemon --help";
-        let hint = match suggest::suggest_field(&error) {
+        let hint = match suggest::suggest_for_unknown_field(&error) {
             Some(meant) => format!("{meant} {keys}"),
             None => keys.to_owned(),
         };

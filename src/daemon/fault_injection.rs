@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_manager::drill::HostIsolator;
-use skep_manager::manager::{FailureMode, Manager};
+use skep_manager::manager::{InjectedFailure, Manager};
 use skep_proto::{Error, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -30,7 +30,7 @@ const HOST_TABLE: &str = "skep_drill_host";
 /// Carries out the drills of a manager that listens on `port`.
 pub fn register_drill_handlers(
     manager: &Manager,
-    ends: mpsc::Receiver<FailureMode>,
+    ends: mpsc::Receiver<InjectedFailure>,
     stop: mpsc::Sender<()>,
     port: u16,
 ) {
@@ -86,25 +86,25 @@ fn delete_table_script(name: &str) -> String {
 
 /// Stops this process or cuts its network when a failure drill requests it.
 async fn serve_drill_requests(
-    mut ends: mpsc::Receiver<FailureMode>,
+    mut ends: mpsc::Receiver<InjectedFailure>,
     stop: mpsc::Sender<()>,
     port: u16,
 ) {
     while let Some(mode) = ends.recv().await {
         match mode {
-            FailureMode::Kill => {
+            InjectedFailure::Kill => {
                 tracing::warn!("a failure drill is killing this process");
                 std::process::abort();
             }
-            FailureMode::Stop => {
+            InjectedFailure::Stop => {
                 let _ = stop.send(()).await;
             }
-            FailureMode::Cut(cut) if cut.begun.is_closed() => {
+            InjectedFailure::Cut(cut) if cut.begun.is_closed() => {
                 tracing::info!(
                     "skipped a network partition drill because the requesting client disconnected"
                 );
             }
-            FailureMode::Cut(cut) => {
+            InjectedFailure::Cut(cut) => {
                 tracing::warn!(
                     duration = ?cut.duration,
                     "failure drill: partitioning this manager from the network"

@@ -188,18 +188,18 @@ impl Host {
                 ));
             }
             let files = self.load_certificates()?;
-            probe_managers(&managers, &files.credentials()?).await?;
+            require_reachable_manager(&managers, &files.credentials()?).await?;
             if let Some(active) = self.active_node() {
                 active.stop().await;
             }
             self.data.write_node_file(&NodeFile { managers, ..node })?;
         }
         self.resume_saved_node().await;
-        self.wait_for_session().await
+        self.wait_for_leader_session().await
     }
 
     /// Waits until this node has a session with the leader.
-    async fn wait_for_session(&self) -> Result<()> {
+    async fn wait_for_leader_session(&self) -> Result<()> {
         let deadline = Instant::now() + SESSION_TIMEOUT;
         loop {
             let why = self.active_node().map(|active| active.session_error());
@@ -224,7 +224,7 @@ impl Host {
 }
 
 /// Returns an error unless a manager of the node's swarm answers at one of the addresses.
-async fn probe_managers(managers: &[String], credentials: &Credentials) -> Result<()> {
+async fn require_reachable_manager(managers: &[String], credentials: &Credentials) -> Result<()> {
     let mut failures = Vec::new();
     // An expired certificate opens no connection. It is renewed once this node has the address.
     let trust = if clock::is_certificate_expired(credentials) {

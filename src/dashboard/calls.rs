@@ -180,7 +180,7 @@ fn explanation_json(explanation: &Explanation) -> Value {
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
     tasks.sort_by(|a, b| natural_cmp(&a.short_name(), &b.short_name()));
     let groups = group_unplaced_tasks(&tasks).into_iter();
-    let verdicts = groups.map(|(verdict, tasks)| verdict_json(verdict, &tasks));
+    let verdicts = groups.map(|(verdict, tasks)| unplaced_tasks_json(verdict, &tasks));
     json!({
         "headline": explanation.headline,
         "notes": explanation.notes,
@@ -189,7 +189,7 @@ fn explanation_json(explanation: &Explanation) -> Value {
 }
 
 /// Describes tasks that wait for a node for the same reasons.
-fn verdict_json(verdict: &Verdict, tasks: &[String]) -> Value {
+fn unplaced_tasks_json(verdict: &Verdict, tasks: &[String]) -> Value {
     let refusals = verdict.refusals.iter().map(|refusal| {
         json!({
             "nodes": refusal.nodes,
@@ -206,10 +206,10 @@ fn verdict_json(verdict: &Verdict, tasks: &[String]) -> Value {
 pub(super) async fn check_networks(client: &Client) -> Result<Value> {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural_cmp(&a.hostname, &b.hostname));
-    Ok(json!({ "hosts": hosts.iter().map(host_check_json).collect::<Vec<_>>() }))
+    Ok(json!({ "hosts": hosts.iter().map(host_network_report_json).collect::<Vec<_>>() }))
 }
 
-fn host_check_json(host: &HostCheck) -> Value {
+fn host_network_report_json(host: &HostCheck) -> Value {
     let report = host.report.clone().unwrap_or_default();
     json!({
         "name": host.hostname,

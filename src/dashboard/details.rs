@@ -47,7 +47,7 @@ fn list_revisions(service: &Service) -> Vec<(&'static str, ServiceSpec)> {
 }
 
 /// Returns a service's tasks that have ended and a job's runs, both newest first.
-pub(super) async fn fetch_history(client: &Client, of: &ObjectRef) -> Result<Value> {
+pub(super) async fn fetch_task_and_job_history(client: &Client, of: &ObjectRef) -> Result<Value> {
     let service = client.service(&of.of).await?;
     let mut tasks = client
         .tasks(vec![filter_term("service", service.id())])

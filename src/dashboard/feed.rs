@@ -28,7 +28,7 @@ pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     loop {
         hub.wait_for_viewer().await;
         match watch_swarm(&client, &hub, &mut seen_ns).await {
-            Ok(()) => hub.mark_stale(),
+            Ok(()) => hub.invalidate_snapshot(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
                 hub.set_feed_error(Some(Outage::from(&error)));

@@ -33,7 +33,7 @@ pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     loop {
         hub.wait_for_viewer().await;
         let is_old = past_at.is_none_or(|at| at.elapsed() >= PAST_INTERVAL);
-        let pause = match publish_load(&client, &hub, is_old).await {
+        let pause = match publish_usage(&client, &hub, is_old).await {
             Ok(()) => INTERVAL,
             Err(error) if error.code() == Code::Unsupported => UNKNOWN_INTERVAL,
             Err(error) => {
@@ -48,7 +48,7 @@ pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     }
 }
 
-async fn publish_load(client: &Client, hub: &ViewerHub, past: bool) -> Result<()> {
+async fn publish_usage(client: &Client, hub: &ViewerHub, past: bool) -> Result<()> {
     let request = LoadRequest {
         past_ns: if past { HOUR_NS } else { 0 },
         step_ns: if past { MINUTE_NS } else { 0 },
@@ -59,23 +59,23 @@ async fn publish_load(client: &Client, hub: &ViewerHub, past: bool) -> Result<()
     let at = jiff::Timestamp::now().as_millisecond();
     if past {
         let message = json!({ "at": at, "past": usage_history_by_id(&load) });
-        hub.publish_load_history(&snapshot::to_json(&message));
+        hub.publish_usage_history(&snapshot::to_json(&message));
     } else {
         let message = json!({ "at": at, "now": current_usage_by_id(&load) });
-        hub.publish_load(&snapshot::to_json(&message));
+        hub.publish_usage(&snapshot::to_json(&message));
     }
     Ok(())
 }
 
 /// Current load of one host, service or task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-struct CurrentLoad {
+struct UsageSample {
     cpu: f64,
     memory: i64,
     connections: f64,
 }
 
-impl From<&LoadPoint> for CurrentLoad {
+impl From<&LoadPoint> for UsageSample {
     fn from(point: &LoadPoint) -> Self {
         Self {
             cpu: round_for_display(point.nano_cpus as f64 / 1e9),
@@ -90,29 +90,29 @@ fn round_for_display(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn iter_load_metrics(load: &LoadResponse) -> impl Iterator<Item = &Load> {
+fn service_and_node_usage(load: &LoadResponse) -> impl Iterator<Item = &Load> {
     load.services.iter().chain(&load.nodes)
 }
 
-fn current_usage_by_id(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
+fn current_usage_by_id(load: &LoadResponse) -> BTreeMap<&str, UsageSample> {
     let newest =
-        iter_load_metrics(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
+        service_and_node_usage(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
     newest.collect()
 }
 
 /// Load in steps of a minute, oldest first.
 #[derive(Debug, Default, PartialEq, Serialize)]
-struct LoadHistory {
+struct UsageHistory {
     cpu: Vec<f64>,
     memory: Vec<i64>,
     connections: Vec<f64>,
 }
 
-fn usage_history_by_id(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
+fn usage_history_by_id(load: &LoadResponse) -> BTreeMap<&str, UsageHistory> {
     // Intervals end at the same times for all objects.
-    let ends = iter_load_metrics(load).filter_map(|l| Some(l.points.last()?.at_ns));
+    let ends = service_and_node_usage(load).filter_map(|l| Some(l.points.last()?.at_ns));
     let end_ns = ends.max().unwrap_or_default();
-    let hours = iter_load_metrics(load).filter(|l| !l.points.is_empty());
+    let hours = service_and_node_usage(load).filter(|l| !l.points.is_empty());
     hours
         .map(|l| (l.id.as_str(), usage_per_minute(&l.points, end_ns)))
         .collect()
@@ -120,14 +120,14 @@ fn usage_history_by_id(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
 
 /// Returns one value for each minute from the first point to `end_ns`; 0 where nothing was
 /// measured, because nothing ran.
-fn usage_per_minute(points: &[LoadPoint], end_ns: i64) -> LoadHistory {
+fn usage_per_minute(points: &[LoadPoint], end_ns: i64) -> UsageHistory {
     let minute = |point: &LoadPoint| (end_ns - point.at_ns + MINUTE_NS / 2) / MINUTE_NS;
     let by_minute: BTreeMap<i64, &LoadPoint> = points.iter().map(|p| (minute(p), p)).collect();
     let first = by_minute.keys().next_back().copied().unwrap_or_default();
-    let mut hour = LoadHistory::default();
+    let mut hour = UsageHistory::default();
     for minute in (0..=first.min(HOUR_NS / MINUTE_NS)).rev() {
         let point = by_minute.get(&minute).copied();
-        let load = point.map(CurrentLoad::from).unwrap_or_default();
+        let load = point.map(UsageSample::from).unwrap_or_default();
         hour.cpu.push(load.cpu);
         hour.memory.push(load.memory);
         hour.connections.push(load.connections);
@@ -143,13 +143,13 @@ pub(super) async fn fetch_task_usage(client: &Client, of: ObjectRef) -> Result<V
     };
     let load = client.resource_usage(request).await?;
     let tasks = load.tasks.iter();
-    let tasks = tasks.filter_map(|l| Some((l.id.as_str(), CurrentLoad::from(l.points.last()?))));
+    let tasks = tasks.filter_map(|l| Some((l.id.as_str(), UsageSample::from(l.points.last()?))));
     Ok(json!(tasks.collect::<BTreeMap<_, _>>()))
 }
 
 /// A request for the measurements that charts show.
 #[derive(Debug, Deserialize)]
-pub(super) struct SeriesRequest {
+pub(super) struct UsageSeriesRequest {
     #[serde(default)]
     services: Vec<String>,
     #[serde(default)]
@@ -159,7 +159,7 @@ pub(super) struct SeriesRequest {
 }
 
 /// Returns the measurements of services and nodes by their ids, as finely as the leader has them.
-pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<Value> {
+pub(super) async fn fetch_usage_series(client: &Client, of: UsageSeriesRequest) -> Result<Value> {
     let request = LoadRequest {
         services: of.services,
         nodes: of.nodes,
@@ -169,7 +169,7 @@ pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<V
     };
     let load = client.resource_usage(request).await?;
     let point_json = |point: &LoadPoint| {
-        let load = CurrentLoad::from(point);
+        let load = UsageSample::from(point);
         json!({
             "at": point.at_ns / MS,
             "cpu": load.cpu,
@@ -177,7 +177,7 @@ pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<V
             "connections": load.connections,
         })
     };
-    let series = iter_load_metrics(&load);
+    let series = service_and_node_usage(&load);
     let series = series.map(|l| (l.id.clone(), l.points.iter().map(point_json).collect()));
     Ok(Value::Object(series.collect()))
 }

@@ -48,7 +48,7 @@ pub(super) async fn stream_logs(
         stderr: true,
         ..LogsRequest::default()
     });
-    let state = Some((logs.await?, TaskNames::default()));
+    let state = Some((logs.await?, TaskLogFormatter::default()));
     Ok(stream::unfold(state, |state| async move {
         let (mut logs, mut names) = state?;
         loop {
@@ -57,7 +57,7 @@ pub(super) async fn stream_logs(
                 Ok(None) => return None,
                 Err(status) => {
                     let error = skep_proto::Error::from(status).to_string();
-                    return Some((missing_logs_line("", &error), None));
+                    return Some((log_gap_line("", &error), None));
                 }
             };
             if !text.is_empty() {
@@ -67,7 +67,7 @@ pub(super) async fn stream_logs(
     }))
 }
 
-fn missing_logs_line(host: &str, text: &str) -> Bytes {
+fn log_gap_line(host: &str, text: &str) -> Bytes {
     response::encode_json_line(&LogEntry {
         at: 0,
         task: host,
@@ -79,9 +79,9 @@ fn missing_logs_line(host: &str, text: &str) -> Bytes {
 
 /// Names of the tasks that have sent log lines.
 #[derive(Debug, Default)]
-struct TaskNames(BTreeMap<String, String>);
+struct TaskLogFormatter(BTreeMap<String, String>);
 
-impl TaskNames {
+impl TaskLogFormatter {
     fn format_lines(&mut self, response: LogsResponse) -> Bytes {
         match response.item {
             Some(Item::Batch(batch)) => {
@@ -103,7 +103,7 @@ impl TaskNames {
                     .insert(source.task_id.clone(), log_source_name(&source));
                 Bytes::new()
             }
-            Some(Item::Gap(missing)) => missing_logs_line(&missing.hostname, &missing.reason),
+            Some(Item::Gap(missing)) => log_gap_line(&missing.hostname, &missing.reason),
             None => Bytes::new(),
         }
     }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn lines_carry_task_names_and_stay_plain_text() {
-        let mut names = TaskNames::default();
+        let mut names = TaskLogFormatter::default();
         let source = LogSource {
             task_id: "t1".into(),
             service_name: "web".into(),

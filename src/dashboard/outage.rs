@@ -53,7 +53,7 @@ pub(super) async fn run(client: Arc<Client>, hub: Arc<ViewerHub>) {
     loop {
         hub.wait_for_viewer().await;
         // Stays pending during the outage, because its retries move the client to the next manager.
-        let mut probe = pin!(client.state_version());
+        let mut probe = pin!(client.cluster_state_version());
         let answer = loop {
             match timeout(PROBE_TIMEOUT, &mut probe).await {
                 Ok(answer) => break answer,

@@ -15,12 +15,15 @@ const CHANGES_MAX: usize = 16;
 
 /// Changes that the page would like to offer.
 #[derive(Debug, Deserialize)]
-pub(super) struct OfferRequest {
+pub(super) struct PermissionCheckRequest {
     changes: Vec<RequestedChange>,
 }
 
 /// Returns for each change whether it would be accepted if it were the only one.
-pub(super) async fn check_changes_allowed(client: &Client, request: OfferRequest) -> Result<Value> {
+pub(super) async fn check_changes_allowed(
+    client: &Client,
+    request: PermissionCheckRequest,
+) -> Result<Value> {
     if request.changes.len() > CHANGES_MAX {
         let message = format!("must have at most {CHANGES_MAX} items");
         return Err(Error::invalid("changes", message));
@@ -28,7 +31,7 @@ pub(super) async fn check_changes_allowed(client: &Client, request: OfferRequest
     let checks = request.changes.into_iter().map(|change| async move {
         let verb = build_write_request(client, change).await?;
         // Rights come first, because a viewer's dry run would be a refusal in the audit log.
-        let is_allowed = client.write_permission_error(verb.clone()).await?.is_none();
+        let is_allowed = client.write_denial_reason(verb.clone()).await?.is_none();
         Ok::<_, Error>(is_allowed && client.validate_writes(vec![verb]).await?.is_empty())
     });
     Ok(json!(futures_util::future::try_join_all(checks).await?))
@@ -37,8 +40,8 @@ pub(super) async fn check_changes_allowed(client: &Client, request: OfferRequest
 /// Returns whether the caller may open shells, and whether it is an administrator, as the audit log
 /// and drills require.
 pub(super) async fn fetch_permissions(client: &Client) -> Result<Value> {
-    let shell = client.container_access_error(What::Exec(ExecCommand::default()));
+    let shell = client.container_access_denial_reason(What::Exec(ExecCommand::default()));
     let shell = shell.await?.is_none();
-    let administer = client.write_permission_error(Verb::RevokeContext(RevokeContext::default()));
+    let administer = client.write_denial_reason(Verb::RevokeContext(RevokeContext::default()));
     Ok(json!({ "shell": shell, "administer": administer.await?.is_none() }))
 }

@@ -200,10 +200,12 @@ impl ServerState {
         let client = &self.client;
         let value = match call {
             "explain" => calls::explain_service(client, &read_json(body).await?).await?,
-            "history" => details::fetch_history(client, &read_json(body).await?).await?,
+            "history" => {
+                details::fetch_task_and_job_history(client, &read_json(body).await?).await?
+            }
             "load" => loads::fetch_task_usage(client, read_json(body).await?).await?,
             "networks" => calls::check_networks(client).await?,
-            "series" => loads::fetch_series(client, read_json(body).await?).await?,
+            "series" => loads::fetch_usage_series(client, read_json(body).await?).await?,
             "volumes" => storage::list_volumes(client).await?,
             _ if !self.writable => {
                 return Err(Error::permission("this page is read-only")

@@ -119,7 +119,7 @@ impl ViewerHub {
     }
 
     /// Stores the load of the past hour, as JSON, and sends it to the viewers.
-    pub fn publish_load_history(&self, load: &str) {
+    pub fn publish_usage_history(&self, load: &str) {
         let message = format_event("load", load);
         let mut state = self.state.lock();
         state.load_history = Some(message.clone());
@@ -130,14 +130,14 @@ impl ViewerHub {
     }
 
     /// Sends the newest load, as JSON, to the viewers.
-    pub fn publish_load(&self, load: &str) {
+    pub fn publish_usage(&self, load: &str) {
         if self.state.lock().name.is_some() {
             let _ = self.messages.send(format_event("load", load));
         }
     }
 
     /// Marks the known state as outdated, because it is not updated without viewers.
-    pub fn mark_stale(&self) {
+    pub fn invalidate_snapshot(&self) {
         let mut state = self.state.lock();
         state.name = None;
         state.cached_snapshot = None;

@@ -29,7 +29,7 @@ pub mod json {
 
     skep_proto::renamed! {
         fn action_word(action: v1::event::Action) -> &'static str = crate::json::action_name;
-        fn filter_word(filter: v1::Filter) -> &'static str = crate::json::filter_name;
+        fn filter_word(filter: v1::Filter) -> &'static str = crate::json::scheduling_filter_name;
     }
 
     #[deprecated = "use `to_pretty_json`"]

@@ -25,7 +25,7 @@ use super::relay::relay;
 use super::response::finalise_response;
 use super::router::{MatchedRoute, Router};
 use super::routes::ReplyMode;
-use super::wire::{CHUNK_TIMEOUT, SerializedResponse, with_timeout};
+use super::wire::{CHUNK_TIMEOUT, SerializedResponse, with_chunk_timeout};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -144,17 +144,17 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
                 };
                 response.write(&mut stream).await?;
             }
-            _ => return serve_last_request(stream, bytes, router, Ok(matched)).await,
+            _ => return serve_request_and_close(stream, bytes, router, Ok(matched)).await,
         }
     };
     tracing::debug!(request = %head, "forwarding a request to the Docker Engine");
-    let admitted = match router.check_access().await {
+    let admitted = match router.check_access_not_revoked().await {
         Ok(()) => router.engine().connect().await,
         Err(error) => Err(error),
     };
     let mut engine = match admitted {
         Ok(engine) => engine,
-        Err(error) => return serve_last_request(stream, bytes, router, Err(error)).await,
+        Err(error) => return serve_request_and_close(stream, bytes, router, Err(error)).await,
     };
     engine.write_all(&head.encode_for_engine()).await?;
     engine
@@ -174,7 +174,7 @@ fn prepend_buffered_bytes(stream: ClientStream, bytes: Vec<u8>) -> impl Stream +
 
 /// Answers the last request of a connection: by its route, or with the error if the engine cannot
 /// be reached.
-async fn serve_last_request(
+async fn serve_request_and_close(
     stream: ClientStream,
     bytes: Vec<u8>,
     router: &Arc<Router>,
@@ -225,7 +225,7 @@ async fn take_body(
 ) -> io::Result<Bytes> {
     let end = head_length + body_length;
     while bytes.len() < end {
-        if with_timeout(stream.read_buf(bytes)).await? == 0 {
+        if with_chunk_timeout(stream.read_buf(bytes)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }

@@ -54,14 +54,14 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
         all.truncate(limit.unwrap_or(usize::MAX));
         *response.body_mut() = format!("{}\n", Value::Array(all)).into();
     }
-    Ok(forward_rewritten(response, &networks))
+    Ok(forward_with_swarm_networks(response, &networks))
 }
 
 /// Answers `GET /containers/{container}/json`.
 pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
     let response = get_from_engine(call, &call.target).await?;
     let networks = LocalNetwork::list(call.router.engine()).await?;
-    Ok(forward_rewritten(response, &networks))
+    Ok(forward_with_swarm_networks(response, &networks))
 }
 
 /// Sends a request to the engine, which may take long to add up the sizes of containers.
@@ -70,7 +70,10 @@ async fn get_from_engine(call: &ApiCall<'_>, target: &str) -> skep_proto::Result
     engine.send_long_running(Method::GET, target, body).await
 }
 
-fn forward_rewritten(response: Response<Bytes>, networks: &[LocalNetwork]) -> ApiResponse {
+fn forward_with_swarm_networks(
+    response: Response<Bytes>,
+    networks: &[LocalNetwork],
+) -> ApiResponse {
     forward_response(response.map(|body| rewrite_network_references(body, networks)))
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
     let client = call.router.client().clone();
     // Subscribes before the response begins, so that no effect of the client's next request is
     // missed.
-    let first = watch_swarm(&client, &filters).await;
+    let first = watch_swarm_events(&client, &filters).await;
     let history = EventHistory::read(call, &filters).await?;
     if history.is_all {
         return Ok(json_lines_response(call, stream::iter(history.lines)));
@@ -124,11 +124,11 @@ async fn forward_swarm_events(
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
-        watched = watch_swarm(client, filters).await;
+        watched = watch_swarm_events(client, filters).await;
     }
 }
 
-async fn watch_swarm(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
+async fn watch_swarm_events(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
     let watched = client.watch_events(filters.to_watch_request());
     let watched = tokio::time::timeout(WATCH_TIMEOUT, watched).await;
     watched.ok()?.ok()

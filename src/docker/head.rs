@@ -136,7 +136,7 @@ impl RequestHead {
 
     /// Returns the value of `User-Agent`; empty if there is none.
     pub fn user_agent(&self) -> &[u8] {
-        self.field_values("user-agent").next().unwrap_or_default()
+        self.header_values("user-agent").next().unwrap_or_default()
     }
 
     /// Returns the body's length for a plain request: one with a known length, without an upgrade,
@@ -185,13 +185,13 @@ impl RequestHead {
         head
     }
 
-    fn field_values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+    fn header_values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         let fields = self.fields.iter();
         fields.filter_map(move |(key, value)| key.eq_ignore_ascii_case(name).then_some(&**value))
     }
 
     fn is_upgrade(&self) -> bool {
-        self.field_values("connection")
+        self.header_values("connection")
             .flat_map(|value| value.split(|byte| *byte == b','))
             .any(|token| token.trim_ascii().eq_ignore_ascii_case(b"upgrade"))
     }

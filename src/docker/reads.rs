@@ -55,7 +55,7 @@ async fn fetch_network_index(
     Ok(NetworkIndex::new(networks))
 }
 
-fn has_virtual_addresses(service: &Service) -> bool {
+fn has_virtual_ips(service: &Service) -> bool {
     !service.virtual_addresses.is_empty()
 }
 
@@ -70,7 +70,7 @@ pub(super) async fn list_services(call: &ApiCall<'_>) -> ApiResult {
             tasks.entry(task.service_id.clone()).or_default().push(task);
         }
     }
-    let networks = fetch_network_index(call, services.iter().any(has_virtual_addresses)).await?;
+    let networks = fetch_network_index(call, services.iter().any(has_virtual_ips)).await?;
     let shown: Vec<_> = services
         .iter()
         .map(|service| {
@@ -94,7 +94,7 @@ pub(super) async fn inspect_service(call: &ApiCall<'_>) -> ApiResult {
             .chain(service.wording.as_deref_mut());
         specs.for_each(json::defaults::insert_spec_defaults);
     }
-    let networks = fetch_network_index(call, has_virtual_addresses(&service)).await?;
+    let networks = fetch_network_index(call, has_virtual_ips(&service)).await?;
     json_response(
         StatusCode::OK,
         &service_for_api_version(&service, &networks, call.version),

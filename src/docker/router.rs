@@ -143,7 +143,7 @@ impl Router {
         let marks = client.clone();
         let newest_mark = move || {
             let client = marks.clone();
-            async move { client.state_version().await }
+            async move { client.cluster_state_version().await }
         };
         Arc::new(Self {
             engine: Engine::from_socket(engine_socket),
@@ -165,7 +165,7 @@ impl Router {
     pub(super) fn for_caller(&self, behalf: DelegatedCaller) -> Arc<Self> {
         let mut engine = self.engine.clone();
         if matches!(&behalf.caller, Caller::Certified(peer, _) if peer.role != PeerRole::Operator) {
-            engine = engine.restrict_access();
+            engine = engine.for_unprivileged_client();
         }
         let daemon = self.shared.daemon.clone();
         let client = Client::in_process_on_behalf_of(Some(behalf.clone()), daemon, CALL_TIMEOUT);
@@ -178,7 +178,7 @@ impl Router {
     }
 
     /// Returns the context of the API's client, if it has one. A context may be revoked.
-    fn context(&self) -> Option<&Peer> {
+    fn client_certificate_peer(&self) -> Option<&Peer> {
         match &self.behalf.as_ref()?.caller {
             Caller::Certified(peer, _) => Some(peer),
             Caller::Local | Caller::Unknown(_) => None,
@@ -187,21 +187,21 @@ impl Router {
 
     /// Refuses a client whose context is revoked or has expired. Every request begins with it,
     /// because some of them do not reach the managers.
-    pub(super) async fn check_access(&self) -> Result<(), Error> {
-        if self.context().is_some() {
-            self.client.state_version().await?;
+    pub(super) async fn check_access_not_revoked(&self) -> Result<(), Error> {
+        if self.client_certificate_peer().is_some() {
+            self.client.cluster_state_version().await?;
         }
         Ok(())
     }
 
     /// Waits until the client may no longer use an open connection.
     pub(super) async fn wait_until_access_revoked(&self) {
-        if self.context().is_none() {
+        if self.client_certificate_peer().is_none() {
             std::future::pending::<()>().await;
         }
         loop {
             tokio::time::sleep(REAUTHORIZE_INTERVAL).await;
-            if let Err(error) = self.check_access().await
+            if let Err(error) = self.check_access_not_revoked().await
                 && error.code() == Code::Permission
             {
                 return;
@@ -215,7 +215,7 @@ impl Router {
         &self,
         matched: &MatchedRoute,
     ) -> Result<Option<OwnedSemaphorePermit>, Error> {
-        let Some(peer) = self.context().filter(|_| matched.is_read()) else {
+        let Some(peer) = self.client_certificate_peer().filter(|_| matched.is_read()) else {
             return Ok(None);
         };
         let permits = self.shared.reads.semaphore_for(peer.node_id.clone());
@@ -282,7 +282,7 @@ impl Router {
             };
             SerializedResponse::new(self.finalise_response(result).await, &head.method).await
         });
-        if self.context().is_some() || matched.reply_mode() != ReplyMode::Cached {
+        if self.client_certificate_peer().is_some() || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
         }
         let key = self.cache_key(&head.target);
@@ -316,7 +316,7 @@ impl Router {
     }
 
     async fn handle(&self, matched: &MatchedRoute, mut request: Request<RequestBody>) -> ApiResult {
-        self.check_access().await?;
+        self.check_access_not_revoked().await?;
         let upgrade = request
             .headers()
             .contains_key(UPGRADE)

@@ -39,7 +39,7 @@ struct UnlockBody {
 pub(super) async fn unlock(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: UnlockBody = body::read_json(sent).await?;
     let (client, key) = (call.client(), wanted.unlock_key);
-    let mut local = client.daemon_client("unlock")?;
+    let mut local = client.local_daemon_client("unlock")?;
     let unlocked = local.unlock(UnlockRequest { key });
     client.call_with_timeout(unlocked).await?;
     Ok(empty_response(StatusCode::OK))
@@ -104,7 +104,7 @@ pub(super) async fn init(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
         check_not_in_swarm(call).await?;
     }
     let request = wanted.into_request(call.version)?;
-    let mut local = call.client().daemon_client("init")?;
+    let mut local = call.client().local_daemon_client("init")?;
     let done = call.client().call_with_timeout(local.init(request)).await?;
     json_response(StatusCode::OK, &done.node_id)
 }
@@ -121,7 +121,7 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
         availability: parse_availability(&wanted.availability)?.into(),
         data_path_addr: wanted.data_path_addr,
     };
-    let mut local = call.client().daemon_client("join")?;
+    let mut local = call.client().local_daemon_client("join")?;
     call.client().call_with_timeout(local.join(request)).await?;
     Ok(empty_response(StatusCode::OK))
 }
@@ -130,7 +130,7 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
 pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
     let force = call.query.is_flag_set("force");
     let client = call.client();
-    let mut local = client.daemon_client("leave")?;
+    let mut local = client.local_daemon_client("leave")?;
     let left = client.call_without_timeout(local.leave(LeaveRequest { force }));
     match left.await.map_err(ApiError::from) {
         Ok(_) => Ok(empty_response(StatusCode::OK)),
@@ -151,7 +151,7 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let rotate_manager_token = call.query.parse_strict_bool("rotateManagerToken")?;
     let rotate_unlock_key = call.query.parse_strict_bool("rotateManagerUnlockKey")?;
     let cluster = call.client().cluster().await?;
-    let rotation = wanted.requested_rotation(&cluster);
+    let rotation = wanted.requested_ca_rotation(&cluster);
     let spec = wanted.merge_onto(cluster.spec.unwrap_or_default())?;
     let verb = UpdateCluster {
         version,
@@ -164,7 +164,7 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     };
     // Updates the spec before the rotation, so that the new certificates follow it.
     call.client()
-        .write_and_bump_version(Verb::UpdateCluster(verb))
+        .write_bumping_object_version(Verb::UpdateCluster(verb))
         .await?;
     if let Some(rotation) = rotation {
         call.client().write(Verb::RotateRootCa(rotation)).await?;

@@ -21,7 +21,9 @@ pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_mins(1);
 const JOINED_BYTES_MAX: usize = 32 << 10;
 
 /// Waits for one chunk of a transfer, with a timeout.
-pub(super) async fn with_timeout<T>(piece: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn with_chunk_timeout<T>(
+    piece: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     tokio::time::timeout(CHUNK_TIMEOUT, piece).await?
 }
 
@@ -83,13 +85,13 @@ impl SerializedResponse {
         if is_joined {
             first.extend_from_slice(&self.body);
         }
-        with_timeout(stream.write_all(&first)).await?;
+        with_chunk_timeout(stream.write_all(&first)).await?;
         if !is_joined {
             for piece in self.body.chunks(JOINED_BYTES_MAX * 8) {
-                with_timeout(stream.write_all(piece)).await?;
+                with_chunk_timeout(stream.write_all(piece)).await?;
             }
         }
-        with_timeout(stream.flush()).await
+        with_chunk_timeout(stream.flush()).await
     }
 }
 

@@ -25,12 +25,12 @@ const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// Writes with a new object version, even if nothing changes.
 async fn submit_write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
-    Ok(call.client().write_and_bump_version(verb).await?)
+    Ok(call.client().write_bumping_object_version(verb).await?)
 }
 
 /// Converts a client's spec, so that the client reads it back as it wrote it, and adds the request's
 /// registry credentials. `base` supplies the fields that Docker's API lacks.
-async fn convert_spec(
+async fn convert_service_spec(
     call: &ApiCall<'_>,
     wanted: crate::json::ServiceSpec,
     base: ServiceSpec,
@@ -46,12 +46,12 @@ async fn convert_spec(
 /// Answers `POST /services/create`.
 pub(super) async fn create_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
-    let mut spec = convert_spec(call, wanted, ServiceSpec::default()).await?;
+    let mut spec = convert_service_spec(call, wanted, ServiceSpec::default()).await?;
     let unpinned = pin_digest(call, &mut spec, None).await;
     let verb = CreateService { spec: Some(spec) };
     let mut done = submit_write(call, Verb::CreateService(verb)).await?;
     done.warnings.extend(unpinned);
-    let answer = json!({ "ID": done.id, "Warnings": translate_warnings(&done) });
+    let answer = json!({ "ID": done.id, "Warnings": warnings_in_docker_terms(&done) });
     json_response(StatusCode::CREATED, &answer)
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
     // object version differs and the update is refused.
     let old = service.spec.unwrap_or_default();
     let before = old.task.clone();
-    let mut spec = convert_spec(call, wanted, old).await?;
+    let mut spec = convert_service_spec(call, wanted, old).await?;
     match call.query.get("registryAuthFrom") {
         "" | "spec" => {}
         // A rollback restores the credentials with the rest of the spec.
@@ -105,12 +105,12 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
     };
     let mut done = submit_write(call, Verb::UpdateService(verb)).await?;
     done.warnings.extend(unpinned);
-    let answer = json!({ "Warnings": translate_warnings(&done) });
+    let answer = json!({ "Warnings": warnings_in_docker_terms(&done) });
     json_response(StatusCode::OK, &answer)
 }
 
 /// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
-fn translate_warnings(done: &WriteResponse) -> Option<Vec<String>> {
+fn warnings_in_docker_terms(done: &WriteResponse) -> Option<Vec<String>> {
     let service = skep_client::service_name_from_response(done);
     let translate = |warning: &String| {
         skep_client::terms::Terminology::Docker.translate_warning(service, warning)

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A host drill that is ready to run.
 #[derive(Debug)]
-pub(crate) struct HostDrill {
+pub(crate) struct NodeIsolationDrill {
     leader: Manager,
     /// Node to cut off.
     pub node: Node,
@@ -33,10 +33,10 @@ pub(crate) struct HostDrill {
 
 /// Result of a host drill. `None`: not within the timeout.
 #[derive(Debug)]
-pub(crate) struct HostReport {
+pub(crate) struct NodeIsolationReport {
     /// Time from the cut until the node was down.
     pub down_after: Option<Duration>,
-    /// Outcome for each of [`HostDrill::tasks`].
+    /// Outcome for each of [`NodeIsolationDrill::tasks`].
     pub tasks: Vec<TaskReplacement>,
     /// Time from the end of the cut until the node was ready, and no slot ran twice.
     pub back_after: Option<Duration>,
@@ -51,7 +51,7 @@ pub(crate) struct TaskReplacement {
     pub running: Option<(String, Duration)>,
 }
 
-impl HostDrill {
+impl NodeIsolationDrill {
     /// Prepares the loss of `node`, and changes nothing. The leader makes further checks when the
     /// drill runs.
     pub async fn prepare(managers: &[Manager], all: &[Node], node: Node) -> Result<Self> {
@@ -78,7 +78,7 @@ impl HostDrill {
 
     /// Cuts the node off until its tasks run elsewhere, then waits for its return; each for
     /// `patience` at most.
-    pub async fn run(&self, patience: Duration) -> Result<HostReport> {
+    pub async fn run(&self, patience: Duration) -> Result<NodeIsolationReport> {
         self.isolate_node(LEASE).await?;
         let watched = self.watch_rescheduling(patience).await;
         if let Err(error) = self.isolate_node(Duration::ZERO).await {
@@ -102,13 +102,13 @@ impl HostDrill {
         Ok(report)
     }
 
-    async fn watch_rescheduling(&self, patience: Duration) -> Result<HostReport> {
+    async fn watch_rescheduling(&self, patience: Duration) -> Result<NodeIsolationReport> {
         let (cut_at, mut renewed_at) = (Instant::now(), Instant::now());
         let waiting = |task: &Task| TaskReplacement {
             name: task.short_name(),
             running: None,
         };
-        let mut report = HostReport {
+        let mut report = NodeIsolationReport {
             down_after: None,
             tasks: self.tasks.iter().map(waiting).collect(),
             back_after: None,

@@ -118,7 +118,7 @@ impl LoadGenerator {
     }
 
     /// Returns the shared log, to which the clients append their calls.
-    pub fn sample_log(&self) -> Arc<Mutex<Vec<CallSample>>> {
+    pub fn shared_samples(&self) -> Arc<Mutex<Vec<CallSample>>> {
         self.samples.clone()
     }
 

@@ -33,7 +33,7 @@ pub use timeline::call_label;
 
 pub use crate::compat::drill::*;
 
-pub(crate) use host::{HostDrill, HostReport};
+pub(crate) use host::{NodeIsolationDrill, NodeIsolationReport};
 pub(crate) use partition::{CallOutcome, IsolatedLeaderReport};
 pub(crate) use report::format_duration;
 pub(crate) use round::Round;

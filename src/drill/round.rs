@@ -106,7 +106,7 @@ impl<'a> Round<'a> {
         progress: &Progress,
         minority: Option<&mut IsolatedLeaderReport>,
     ) -> Result<Report> {
-        let report = self.measure(progress, minority).await;
+        let report = self.fail_leader_and_measure(progress, minority).await;
         if let Err(error) = self.clean_up().await {
             tracing::warn!(%error, hint = error.hint, "cannot clean up after the drill");
         }
@@ -142,14 +142,14 @@ impl<'a> Round<'a> {
         ))
     }
 
-    async fn measure(
+    async fn fail_leader_and_measure(
         &self,
         progress: &Progress,
         mut minority: Option<&mut IsolatedLeaderReport>,
     ) -> Result<Report> {
         let (leader, options) = (self.leader, self.options);
         let (witness, prefix, load) = (&self.witness, &self.prefix, &self.load);
-        progress.start_round(load.clients.clone(), load.sample_log());
+        progress.start_round(load.clients.clone(), load.shared_samples());
         tokio::time::sleep(options.settle).await;
         let end = take_down_leader(leader, self.term, options).await?;
         progress.set_leader_failure_time(end.at);
@@ -209,7 +209,7 @@ impl<'a> Round<'a> {
 
 /// Times of the leader's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct FailureTimes {
+struct LeaderFailureTimes {
     /// Start of all durations that are measured in the round.
     at: Instant,
     /// The old leader answers no call that is sent after this time.
@@ -231,14 +231,22 @@ fn first_successful_call_after(
 
 /// Returns how long after the leader's failure the new leader first served a call. Counts only
 /// calls sent after the old leader had gone, which it cannot have served.
-fn recovery_time(samples: &[CallSample], call: CallKind, end: FailureTimes) -> Option<Duration> {
+fn recovery_time(
+    samples: &[CallSample],
+    call: CallKind,
+    end: LeaderFailureTimes,
+) -> Option<Duration> {
     first_successful_call_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
 }
 
 /// Ends the leader of `term`. Time counts from the request for a process, which ends at once; for a
 /// cut it counts from the leader's confirmation, because installing the packet filter takes a
 /// while.
-async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Result<FailureTimes> {
+async fn take_down_leader(
+    leader: &Manager,
+    term: u64,
+    options: &Options,
+) -> Result<LeaderFailureTimes> {
     let mode = match options.mode {
         LeaderFailureMode::Kill => end_manager_request::Mode::Kill,
         LeaderFailureMode::Stop => end_manager_request::Mode::Stop,
@@ -262,7 +270,7 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
         return Err(status.into());
     }
     let at = if is_cut { gone_at } else { told_at };
-    Ok(FailureTimes { at, gone_at })
+    Ok(LeaderFailureTimes { at, gone_at })
 }
 
 /// Whether a call failed in transport; only the manager's own errors have details.
@@ -445,7 +453,7 @@ mod tests {
             call(25, 30, false),
             call(31, 90, true),
         ];
-        let end = FailureTimes {
+        let end = LeaderFailureTimes {
             at: at(10),
             gone_at: at(20),
         };

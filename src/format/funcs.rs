@@ -17,7 +17,7 @@ pub(super) const ROWS: &[(&str, Func)] = &[
 ];
 
 /// Returns the functions for the header line: all but `pad` return their first argument unchanged.
-pub(super) fn for_headers() -> Vec<(&'static str, Func)> {
+pub(super) fn header_functions() -> Vec<(&'static str, Func)> {
     let mut functions = ROWS.to_vec();
     for (_, function) in functions.iter_mut().filter(|(name, _)| *name != "pad") {
         *function = first_arg;

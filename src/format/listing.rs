@@ -72,7 +72,7 @@ impl Listing {
                 Some(template) => self.render_custom_table(template.trim_start()),
                 None => {
                     let template = Template::parse(format)?;
-                    self.check_fields(format)?;
+                    self.check_template_fields(format)?;
                     Ok(self.render_lines(|row| template.render(row))?.concat())
                 }
             },
@@ -101,7 +101,7 @@ impl Listing {
     }
 
     /// Refuses an unknown field even if there are no rows.
-    fn check_fields(&self, template: &str) -> Result<()> {
+    fn check_template_fields(&self, template: &str) -> Result<()> {
         let empty = vec![String::new(); self.columns.len()];
         match Template::parse_for_headers(template)?.render(&self.row(&empty)) {
             Err(error) if error.message.starts_with("unknown field") => Err(error),

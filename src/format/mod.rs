@@ -34,7 +34,7 @@ impl Template {
 
     /// Parses a template for the header line, where functions leave the headers unchanged.
     fn parse_for_headers(text: &str) -> Result<Self> {
-        Self::parse_with_functions(text, &funcs::for_headers())
+        Self::parse_with_functions(text, &funcs::header_functions())
     }
 
     fn parse_with_functions(text: &str, functions: &[(&str, gtmpl_ng::Func)]) -> Result<Self> {

@@ -73,7 +73,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                         Some(Action::Scale { service, replicas }) => session.scale(service, replicas),
                         None => {}
                     }
-                    session.sync_requests();
+                    session.sync_usage_and_log_requests();
                     draw_at = Some(Instant::now());
                 }
                 Some(Event::Resize(..)) => {
@@ -86,7 +86,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
             },
             Some(data) = receiver.recv() => {
                 session.screen.apply_update(data);
-                session.sync_requests();
+                session.sync_usage_and_log_requests();
                 draw_at = draw_at.or(Some(Instant::now() + DRAW_PAUSE));
             }
             () = sleep_until(draw_at.unwrap_or_else(Instant::now)), if draw_at.is_some() => {
@@ -114,7 +114,7 @@ struct Session {
 
 impl Session {
     /// Requests the log and the load that the screen needs.
-    fn sync_requests(&mut self) {
+    fn sync_usage_and_log_requests(&mut self) {
         let load = self.screen.usage_request();
         self.load.send_if_modified(|now| {
             let is_new = *now != load;

@@ -185,7 +185,7 @@ impl Ui {
 
     /// Prints a warning: the operation succeeded, but not entirely as intended.
     pub fn warning(&mut self, text: &str) {
-        self.write_labelled(WARNING_STYLE, "Warning:", text);
+        self.write_labelled_stderr(WARNING_STYLE, "Warning:", text);
     }
 
     /// Prints each of the warnings.
@@ -207,7 +207,7 @@ impl Ui {
 
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
-        self.write_labelled(HINT_STYLE, "Hint:", text);
+        self.write_labelled_stderr(HINT_STYLE, "Hint:", text);
     }
 
     /// Prints an error with its object, its field and its hint.
@@ -224,7 +224,7 @@ impl Ui {
         if !text.contains(mention) {
             text = format!("{}: {text}", error.object);
         }
-        self.write_labelled(ERROR_STYLE, "Error:", &text);
+        self.write_labelled_stderr(ERROR_STYLE, "Error:", &text);
         if !error.hint.is_empty() {
             self.hint(&error.hint);
         }
@@ -235,7 +235,7 @@ impl Ui {
         Progress::new(self, quiet)
     }
 
-    fn write_labelled(&mut self, style: &str, label: &str, text: &str) {
+    fn write_labelled_stderr(&mut self, style: &str, label: &str, text: &str) {
         let text = escape_control_chars(text);
         if self.color {
             self.write_stderr(&format!("\x1b[{style}m{label}\x1b[0m {text}\n"));

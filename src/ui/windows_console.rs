@@ -17,7 +17,7 @@ pub(super) struct InputModeGuard(u32);
 impl InputModeGuard {
     /// Passes each key on as it is pressed, encoded as a terminal would send it.
     pub(super) fn raw() -> io::Result<Self> {
-        Self::change(
+        Self::clear_and_set_flags(
             PROCESSED_INPUT | LINE_INPUT | ECHO_INPUT,
             VIRTUAL_TERMINAL_INPUT,
         )
@@ -25,10 +25,10 @@ impl InputModeGuard {
 
     /// Hides what is typed.
     pub(super) fn without_echo() -> io::Result<Self> {
-        Self::change(ECHO_INPUT, 0)
+        Self::clear_and_set_flags(ECHO_INPUT, 0)
     }
 
-    fn change(clear: u32, set: u32) -> io::Result<Self> {
+    fn clear_and_set_flags(clear: u32, set: u32) -> io::Result<Self> {
         let console = open_input()?;
         let before = console.mode()?;
         console.set_mode((before & !clear) | set)?;

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Removes this host's left-over containers periodically, until the Tokio task is aborted.
 pub async fn run_cleanup(client: Arc<Client>, owner: ContainerOwner) {
     loop {
-        let wait = match remove_leftovers(&client, &owner).await {
+        let wait = match prune_leftover_containers(&client, &owner).await {
             Ok(0) => INTERVAL,
             Ok(count) => {
                 tracing::info!(
@@ -56,14 +56,14 @@ fn leftover_container_filters(owner: &ContainerOwner) -> HashMap<&'static str, V
     ])
 }
 
-async fn remove_leftovers(client: &Client, owner: &ContainerOwner) -> Result<usize> {
+async fn prune_leftover_containers(client: &Client, owner: &ContainerOwner) -> Result<usize> {
     let options = PruneContainersOptionsBuilder::default()
         .filters(&leftover_container_filters(owner))
         .build();
     let prune =
         |docker: bollard::Docker| async move { docker.prune_containers(Some(options)).await };
     let pruned = client.call_with_timeout(TIMEOUT, prune).await?;
-    ephemeral::remove_unused_volumes(client).await?;
+    ephemeral::remove_unused_ephemeral_volumes(client).await?;
     Ok(pruned.containers_deleted.map_or(0, |ids| ids.len()))
 }
 

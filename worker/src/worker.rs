@@ -21,7 +21,7 @@ use crate::images::{self, ClusterView, ImageDistributor};
 use crate::logs::LogPublishers;
 use crate::measure::{self, RecentLoads};
 use crate::network::{self, BridgeNetworks, Keys, Networks, names};
-use crate::reach::ContainerAccess;
+use crate::reach::ContainerStreamOpener;
 use crate::runtime::Runtime;
 use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
@@ -249,7 +249,7 @@ impl Worker {
             removed: watch::Sender::new(known.removed.clone()),
             state,
             notices: notices_sender,
-            reached: ContainerAccess::new(
+            reached: ContainerStreamOpener::new(
                 runtime.clone(),
                 board.clone(),
                 config.credentials.clone(),
@@ -309,7 +309,7 @@ impl Worker {
     /// Returns the current status of the worker.
     pub fn status(&self) -> WorkerStatus {
         let session = self.cluster.session.borrow().clone();
-        let (tasks, tasks_running) = self.board.task_counts();
+        let (tasks, tasks_running) = self.board.total_and_running_counts();
         let mut engine_error = self.engine_error.borrow().clone();
         if engine_error.is_empty()
             && let Some(engine) = &self.description.borrow().engine
@@ -348,7 +348,7 @@ impl Worker {
         let grace = tokio::time::timeout(deadline, self.tasks.longest_grace_period()).await;
         let deadline = deadline.max(grace.unwrap_or_default() + KILL_TIMEOUT);
         let left = tokio::time::timeout(deadline, self.tasks.remove_all_tasks()).await;
-        let (tasks, _) = self.board.task_counts();
+        let (tasks, _) = self.board.total_and_running_counts();
         let engine_error = self.engine_error.borrow().clone();
         if left == Ok(true) {
             self.leaving.cancel();

@@ -30,13 +30,13 @@ pub mod level {
     skep_proto::renamed! {
         type Newer = crate::level::UnsupportedField;
         fn needed(request: &WriteRequest, level: u32) -> Option<UnsupportedField>
-            = crate::level::required_level;
+            = crate::level::newest_unsupported_field;
         fn lowered(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool)
             = crate::level::downgrade_changes;
         fn behind(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String>
             = crate::level::outdated_managers;
         fn refused(newer: &UnsupportedField, behind: &[String]) -> Error
-            = crate::level::unsupported_error;
+            = crate::level::outdated_managers_error;
     }
 }
 
@@ -199,7 +199,7 @@ pub mod read {
     skep_proto::renamed! {
         type Happened = crate::read::FilterableEvent;
         fn held(world: &World, view: &LiveManagerStatus, request: &GetRequest) -> Option<Object>
-            = crate::read::get_at_version;
+            = crate::read::get_if_version_matches;
         type View = crate::read::LiveManagerStatus;
         fn events(applied: &AppliedTransaction) -> impl Iterator<Item = FilterableEvent> + '_
             = crate::read::transaction_events;
@@ -281,7 +281,7 @@ pub mod rights {
     skep_proto::renamed! {
         type Deed = crate::rights::WriteAction;
         fn way_in(what: Option<&What>) -> (ContextRole, &'static str, &str)
-            = crate::rights::describe_container_access;
+            = crate::rights::classify_container_access;
         use Holder = crate::rights::ContextIdentity;
         type Reading = crate::rights::AuditedRead;
     }

@@ -159,7 +159,8 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
 /// Returns a hint with the services that the name of an unknown service or task resembles.
 fn similar_services_hint(world: &World, reference: &str) -> Option<String> {
     let (name, slot) = reference.split_once('.').unwrap_or((reference, ""));
-    let meant = suggest::similar_names(name, world.services().map(|service| service.name()))?;
+    let meant =
+        suggest::format_similar_names(name, world.services().map(|service| service.name()))?;
     Some(match slot {
         "" => format!("did you mean {meant}?"),
         _ => format!("did you mean a task of {meant}?"),

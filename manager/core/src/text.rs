@@ -24,7 +24,7 @@ pub(crate) fn format_duration(ns: Nanos) -> String {
 }
 
 /// Returns a task's state, with its error if it has one.
-pub(crate) fn describe_outcome(task: &Task) -> String {
+pub(crate) fn format_task_state_and_error(task: &Task) -> String {
     match task.status_error() {
         "" => task.state().word().to_owned(),
         error => format!("{} ({error})", task.state().word()),

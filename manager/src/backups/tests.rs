@@ -5,7 +5,7 @@ use skep_core::state::World;
 use skep_proto::v1::*;
 
 use super::*;
-use crate::memory::MemorySwarm;
+use crate::memory::InMemorySwarm;
 use crate::seam::Leadership;
 
 /// Answers with the next of the given results; without one, it hangs.
@@ -39,7 +39,7 @@ fn led(term: u64, is_self: bool) -> Leadership {
 }
 
 /// Starts the backups of a manager whose swarm owes one.
-fn start(results: Vec<Result<u64>>) -> (Arc<MemorySwarm>, Arc<Disk>, CancellationToken) {
+fn start(results: Vec<Result<u64>>) -> (Arc<InMemorySwarm>, Arc<Disk>, CancellationToken) {
     let cluster = Cluster {
         meta: Some(Meta {
             id: "c1".to_owned(),
@@ -66,7 +66,7 @@ fn start(results: Vec<Result<u64>>) -> (Arc<MemorySwarm>, Arc<Disk>, Cancellatio
         }],
         ..Transaction::default()
     });
-    let swarm = MemorySwarm::new(world, 16);
+    let swarm = InMemorySwarm::new(world, 16);
     swarm.leadership.send_replace(led(1, false));
     let disk = Arc::new(Disk {
         results: Mutex::new(results),
@@ -91,7 +91,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-fn status(swarm: &MemorySwarm) -> BackupStatus {
+fn status(swarm: &InMemorySwarm) -> BackupStatus {
     swarm.world().cluster().unwrap().backup.clone().unwrap()
 }
 

@@ -91,7 +91,7 @@ impl VotingEligibility {
     }
 
     /// Abstains if this manager's log ends at `last`, before an entry that it has `acknowledged`.
-    fn abstain_if_behind(&self, acknowledged: LogId, last: Option<LogId>) {
+    fn abstain_if_entries_lost(&self, acknowledged: LogId, last: Option<LogId>) {
         self.record_acknowledged(self.me, acknowledged);
         if Some(acknowledged) > last {
             self.abstains
@@ -149,7 +149,7 @@ impl ConsensusCore {
             .eq([self.me.raft_id])
         {
             self.eligibility
-                .abstain_if_behind(at, self.vote_and_last_log_id().await?.1);
+                .abstain_if_entries_lost(at, self.vote_and_last_log_id().await?.1);
         }
         Ok(())
     }
@@ -236,11 +236,11 @@ mod tests {
     #[test]
     fn only_a_log_that_ends_before_an_acknowledged_entry_abstains() {
         let eligibility = VotingEligibility::new(2, false);
-        eligibility.abstain_if_behind(entry(3, 10), Some(entry(3, 10)));
+        eligibility.abstain_if_entries_lost(entry(3, 10), Some(entry(3, 10)));
         assert!(eligibility.may_campaign());
         assert!(!eligibility.is_deposed_leader(&Vote::new_committed(2, 1)));
         // A longer log of an older term lacks the entry too.
-        eligibility.abstain_if_behind(entry(3, 10), Some(entry(2, 50)));
+        eligibility.abstain_if_entries_lost(entry(3, 10), Some(entry(2, 50)));
         assert!(eligibility.is_abstaining() && !eligibility.may_campaign());
         assert!(eligibility.is_deposed_leader(&Vote::new_committed(2, 1)));
         assert!(!eligibility.is_deposed_leader(&Vote::new_committed(3, 1)));

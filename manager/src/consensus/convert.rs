@@ -83,7 +83,10 @@ pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<RaftGro
 }
 
 /// Returns the membership of a group with only this member.
-pub(super) fn sole_membership(id: RaftId, member: Member) -> io::Result<RaftGroupMembership> {
+pub(super) fn single_member_membership(
+    id: RaftId,
+    member: Member,
+) -> io::Result<RaftGroupMembership> {
     Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
         .map_err(io::Error::other)
 }

@@ -38,7 +38,7 @@ pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: RaftTim
         publish_members(&core, &now);
         let lease_left = publish_leadership(&core, &now, lease);
         // The log since the last snapshot may have few entries but many bytes.
-        if core.place.take_snapshot_trigger() {
+        if core.place.reset_log_size_if_snapshot_due() {
             let _ = core.raft.trigger().snapshot().await;
         }
         if let Err(fatal) = &metrics.borrow_watched().running_state {

@@ -91,7 +91,7 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     let (readers, waiting) = mpsc::channel(reads::READERS_MAX);
     handle.spawn(publish::publish_raft_state(core.clone(), timers));
     handle.spawn(ticker::send_heartbeats(core.clone(), timers.heartbeat));
-    handle.spawn(takeover::watch_leader(core.clone()));
+    handle.spawn(takeover::watch_for_dead_leader(core.clone()));
     handle.spawn(reads::serve_reads(core.clone(), waiting));
     handle.spawn(maintain_peer_links(core.clone()));
     let stop = &core.stop;

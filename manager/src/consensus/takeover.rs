@@ -34,7 +34,7 @@ const RATE_MAX: usize = 5;
 const RATE_SPAN: Duration = Duration::from_secs(5);
 
 /// Watches for a dead leader until consensus stops.
-pub(super) async fn watch_leader(core: Arc<ConsensusCore>) {
+pub(super) async fn watch_for_dead_leader(core: Arc<ConsensusCore>) {
     let mut seen = core.evidence.watch();
     let mut recent = VecDeque::new();
     let mut asked = (Vote::new(0, 0), 0);

@@ -34,7 +34,7 @@ pub(crate) fn stream_backup(
     };
     let (parts, receiver) = mpsc::channel(2);
     tokio::spawn(async move {
-        let mut data = backup::format_line_for_level(world.level()).into_bytes();
+        let mut data = backup::format_version_line_for_level(world.level()).into_bytes();
         data.extend(backup::encode_head(head));
         let mut count = 0;
         for object in world.objects() {

@@ -9,7 +9,7 @@ use skep_proto::{Code, Error, Result};
 
 /// Resolves a reference to the id of a service or a task, and the container's name.
 pub(super) fn resolve_container_reference(world: &World, reference: &str) -> Result<String> {
-    let (reference, container) = companions::split_reference(reference);
+    let (reference, container) = companions::split_container_reference(reference);
     let id = resolve::service_or_task(world, reference)?;
     if let Some(task) = world.task(&id) {
         check_task_container(world, task, container)?;
@@ -17,7 +17,7 @@ pub(super) fn resolve_container_reference(world: &World, reference: &str) -> Res
         // Tasks of an earlier template may have had the container.
         require_container(service.templates.iter(), container, service.name())?;
     }
-    Ok(companions::format_reference(&id, container))
+    Ok(companions::format_container_reference(&id, container))
 }
 
 /// Checks that the task has a container of this name; an empty one is the main container's.

@@ -38,7 +38,7 @@ pub trait ContainerConnector: Send + Sync + 'static {
 const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Splits a call into its first message and the rest.
-pub(super) async fn split_first_message(
+pub(super) async fn split_open_request(
     mut requests: Streaming<ReachRequest>,
 ) -> Result<(Reach, ContainerRequests)> {
     let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message()).await;
@@ -152,7 +152,7 @@ pub(super) fn log_container_access(world: &World, caller: &Caller, task: &Task, 
     let who = describe_caller(caller);
     let node = world.node(&task.node_id).map_or("", |n| n.hostname());
     let (task, id) = (task.short_name(), task.id());
-    let what = describe_request(reach);
+    let what = describe_container_operation(reach);
     tracing::info!(who, task, id, node, what, "container accessed");
 }
 
@@ -169,7 +169,7 @@ pub(super) fn describe_caller(caller: &Caller) -> String {
 }
 
 /// Describes the request without environment variables, which may hold secrets.
-pub(super) fn describe_request(reach: &Reach) -> String {
+pub(super) fn describe_container_operation(reach: &Reach) -> String {
     match &reach.what {
         Some(What::Exec(exec)) => {
             let user = match exec.user.as_str() {
@@ -279,7 +279,10 @@ mod tests {
             what: Some(What::Exec(exec)),
             ..Reach::default()
         };
-        assert_eq!(describe_request(&reach), "exec as postgres: psql -l");
+        assert_eq!(
+            describe_container_operation(&reach),
+            "exec as postgres: psql -l"
+        );
     }
 
     #[test]

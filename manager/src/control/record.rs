@@ -2,7 +2,7 @@
 //! that it is forwarded to.
 
 use skep_core::resolve;
-use skep_core::rights::{AuditedRead, WriteAction, describe_container_access};
+use skep_core::rights::{AuditedRead, WriteAction, classify_container_access};
 use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::transport::RequestOrigin;
@@ -74,7 +74,7 @@ impl ControlService {
         call: &AuthorizedCall,
         reach: &Reach,
     ) -> PendingAuditRecord {
-        let (_, action, _) = describe_container_access(reach.what.as_ref());
+        let (_, action, _) = classify_container_access(reach.what.as_ref());
         let is_listing = matches!(action, "top" | "stats" | "image ports" | "volume ls");
         let record =
             (!is_listing && !call.from_manager).then(|| self.connection_audit_record(call, reach));
@@ -84,7 +84,7 @@ impl ControlService {
     /// Creates the record of a connection. Its object is a task, a volume, or else a node.
     fn connection_audit_record(&self, call: &AuthorizedCall, reach: &Reach) -> AuditRecord {
         let world = self.world();
-        let (_, action, detail) = describe_container_access(reach.what.as_ref());
+        let (_, action, detail) = classify_container_access(reach.what.as_ref());
         let (object, detail) = match (reach.node.as_str(), detail.to_owned()) {
             ("", detail) => (task_display_name(&world, &reach.reference), detail),
             (node, volume) if volume.is_empty() => (node_name(&world, node), volume),
@@ -168,9 +168,9 @@ impl ControlService {
 
 /// Returns the name of the task that `reference` means, with its container's; else `reference`.
 fn task_display_name(world: &World, reference: &str) -> String {
-    let (task, container) = companions::split_reference(reference);
+    let (task, container) = companions::split_container_reference(reference);
     match resolve::task(world, task) {
-        Ok(task) => companions::format_reference(&task.short_name(), container),
+        Ok(task) => companions::format_container_reference(&task.short_name(), container),
         Err(_) => reference.to_owned(),
     }
 }

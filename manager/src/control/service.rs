@@ -37,7 +37,7 @@ use super::names::{candidate_names, lacks_name};
 use super::permits::StreamLimiter;
 use super::prepare::prepare_write;
 use super::quorum::check_demotion;
-use super::reach::split_first_message;
+use super::reach::split_open_request;
 use super::stream::{StreamTerminator, stream_until_terminated};
 use super::watch::EventWatcher;
 use super::{backup, containers, managers, volumes};
@@ -145,7 +145,7 @@ impl ControlService {
         Ok(world)
     }
 
-    fn cluster_status_view(&self) -> LiveManagerStatus {
+    fn live_manager_status(&self) -> LiveManagerStatus {
         let leadership = self.parts.follow.leadership().borrow().clone();
         LiveManagerStatus {
             self_node_id: self.parts.node_id.clone(),
@@ -330,14 +330,17 @@ impl Control for ControlService {
     async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         let call = self.authorize_call(&request, "Get", "inspect")?;
         let request = request.into_inner();
-        let mut object =
-            match read::get_at_version(&self.world(), &self.cluster_status_view(), &request) {
-                Some(object) => object,
-                None => {
-                    let world = self.authorized_linearizable_read(&call).await?;
-                    read::get(&world, &self.cluster_status_view(), &request)?
-                }
-            };
+        let mut object = match read::get_if_version_matches(
+            &self.world(),
+            &self.live_manager_status(),
+            &request,
+        ) {
+            Some(object) => object,
+            None => {
+                let world = self.authorized_linearizable_read(&call).await?;
+                read::get(&world, &self.live_manager_status(), &request)?
+            }
+        };
         self.check_read_access(&call, &object)?;
         call.rights.redact_object(&mut object);
         managers::add_health_to_managers([&mut object], &*self.parts.members);
@@ -356,7 +359,7 @@ impl Control for ControlService {
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let mut call = self.authorize_call(&request, "List", "ls")?;
         let world = self.authorized_linearizable_read(&call).await?;
-        let mut list = read::list(&world, &self.cluster_status_view(), request.get_ref())?;
+        let mut list = read::list(&world, &self.live_manager_status(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
             call.action = "secret ls";
             self.audit_call_outcome(&call, "", None);
@@ -434,7 +437,7 @@ impl Control for ControlService {
     ) -> RpcResult<Self::ReachStream> {
         let call = self.authorize_call(&request, "Reach", "container access")?;
         let slot = self.reached.try_acquire(&call.caller)?;
-        let (reach, requests) = split_first_message(request.into_inner()).await?;
+        let (reach, requests) = split_open_request(request.into_inner()).await?;
         // The forwarding manager has chosen the task and adds its names.
         let responses = if call.forwarded {
             self.parts.reach.reach(reach, requests, true).await?

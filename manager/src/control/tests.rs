@@ -30,7 +30,7 @@ use crate::audit::AuditLog;
 use crate::identity::{
     BootstrapOptions, BootstrappedSwarm, Csr, RootAuthority, Subject, bootstrap_swarm,
 };
-use crate::memory::MemorySwarm;
+use crate::memory::InMemorySwarm;
 use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 mod first_format;
@@ -45,7 +45,7 @@ const WAIT: Duration = Duration::from_secs(10);
 
 /// The parts around the control service: they record what it asks of them.
 struct Stubs {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     written: Mutex<Vec<WriteRequest>>,
     asked_logs: Mutex<Vec<(LogsRequest, bool)>>,
     ended: Mutex<Vec<u64>>,
@@ -120,7 +120,7 @@ impl ManagerTerminator for Stubs {
 }
 
 struct Lab {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     stubs: Arc<Stubs>,
     service: ControlService,
     founding: BootstrappedSwarm,
@@ -160,7 +160,7 @@ async fn lab() -> Lab {
 
 /// Serves a swarm with this state and its only manager.
 async fn lab_of(founding: BootstrappedSwarm, world: World) -> Lab {
-    let memory = MemorySwarm::new(world, 4);
+    let memory = InMemorySwarm::new(world, 4);
     memory
         .leadership
         .send_replace(leads(&founding.node_id, true));

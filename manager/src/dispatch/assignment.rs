@@ -3,7 +3,7 @@
 
 use skep_core::state::World;
 use skep_core::state::file::secret_or_config_by_id;
-use skep_core::state::service::task_port_settings;
+use skep_core::state::service::host_ports_and_uses_ingress;
 use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Assignment, File, Node, Service, Task, TaskState, Template};
@@ -99,7 +99,8 @@ pub fn templates_changed_in_place(before: &Service, after: &Service) -> Vec<u64>
 /// those in host mode, and whether there are any in ingress mode. The rest concerns load balancing
 /// only.
 fn has_same_node_ports(old: &Template, new: &Template) -> bool {
-    task_port_settings(old.endpoint.as_ref()) == task_port_settings(new.endpoint.as_ref())
+    host_ports_and_uses_ingress(old.endpoint.as_ref())
+        == host_ports_and_uses_ingress(new.endpoint.as_ref())
 }
 
 /// Returns `host:port` of a node's cluster listener, if it is a manager with a known address.

@@ -49,7 +49,7 @@ impl DrainTracker {
 
     /// Records that a host's kernel has applied the network tables of `revision`. Returns the tasks
     /// to which no host sends new connections any more.
-    fn confirm_revision(&self, node_id: &str, revision: u64) -> Vec<TaskOnNode> {
+    fn ack_tables_and_take_drained(&self, node_id: &str, revision: u64) -> Vec<TaskOnNode> {
         let mut done = Vec::new();
         self.0.lock().retain_mut(|waiting| {
             if waiting.version <= revision {
@@ -93,7 +93,7 @@ impl LeadershipTerm {
 
     /// Handles a host's confirmation that it has applied the network tables of `revision`.
     pub(super) fn on_network_tables_applied(&self, node_id: &str, revision: u64) {
-        for (task_id, node_id) in self.drains.confirm_revision(node_id, revision) {
+        for (task_id, node_id) in self.drains.ack_tables_and_take_drained(node_id, revision) {
             if let Some(session) = self.nodes.session(&node_id) {
                 session.mailbox.notify_drained(task_id);
             }
@@ -115,17 +115,17 @@ mod tests {
         let hosts = |ids: &[&str]| ids.iter().map(|&id| NodeId::from(id)).collect();
         unlisting.begin_drain(5, &[place("a")], hosts(&["n1", "n2"]));
         unlisting.begin_drain(7, &[place("b")], hosts(&["n1"]));
-        assert_eq!(unlisting.confirm_revision("n1", 5), []);
+        assert_eq!(unlisting.ack_tables_and_take_drained("n1", 5), []);
         assert_eq!(
-            unlisting.confirm_revision("n2", 4),
+            unlisting.ack_tables_and_take_drained("n2", 4),
             [],
             "an older word says nothing"
         );
-        assert_eq!(unlisting.confirm_revision("n2", 6), [place("a")]);
-        assert_eq!(unlisting.confirm_revision("n1", 9), [place("b")]);
+        assert_eq!(unlisting.ack_tables_and_take_drained("n2", 6), [place("a")]);
+        assert_eq!(unlisting.ack_tables_and_take_drained("n1", 9), [place("b")]);
         unlisting.begin_drain(9, &[place("c")], hosts(&[]));
         assert_eq!(
-            unlisting.confirm_revision("", 0),
+            unlisting.ack_tables_and_take_drained("", 0),
             [place("c")],
             "nobody has to know"
         );
@@ -138,7 +138,7 @@ mod tests {
             unlisting.begin_drain(version, &[place("a")], [NodeId::from("n2")].into());
         }
         assert_eq!(
-            unlisting.confirm_revision("n2", u64::MAX).len(),
+            unlisting.ack_tables_and_take_drained("n2", u64::MAX).len(),
             WAITING_MAX
         );
     }

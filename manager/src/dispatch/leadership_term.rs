@@ -21,7 +21,7 @@ use super::members::MemberCache;
 use super::networks::{EncodedSectionCache, NetworkSubscriptions};
 use super::node_registry::{Clock, NodeEntry, NodeRegistry, Session};
 use super::reach::PendingReverseConnections;
-use super::wake::WakeUpQueue;
+use super::wake::ScaleFromZeroQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
 use crate::seam::{Leadership, StateReader, StateWriter, write_request_in_term};
@@ -90,7 +90,7 @@ pub(super) struct LeadershipTerm {
     /// Resource use of hosts and tasks.
     pub loads: Mutex<metrics::Store>,
     /// Services without a ready task for which hosts hold connections.
-    pub wakes: WakeUpQueue,
+    pub wakes: ScaleFromZeroQueue,
     /// Limits concurrent session handshakes.
     pub handshakes: HandshakeLimiter,
     period_ns: AtomicU64,
@@ -115,7 +115,7 @@ impl LeadershipTerm {
             drains: DrainTracker::default(),
             reaches: PendingReverseConnections::default(),
             loads: Mutex::default(),
-            wakes: WakeUpQueue::default(),
+            wakes: ScaleFromZeroQueue::default(),
             handshakes: HandshakeLimiter::default(),
             period_ns: AtomicU64::new(timing.period_ns),
             writes: Semaphore::new(WRITES_MAX),
@@ -207,11 +207,11 @@ pub(super) async fn run_while_leader(
         // Subscribes to the feed before any session reads the state for a full set of assignments,
         // so that no change is missed.
         let feed = shared.follow.applied();
-        tasks.spawn(router::route_transactions(term.clone(), feed));
-        tasks.spawn(presence::watch_nodes(term.clone()));
-        tasks.spawn(presence::detect_stalls(term.clone()));
+        tasks.spawn(router::notify_workers_of_changes(term.clone(), feed));
+        tasks.spawn(presence::monitor_node_liveness(term.clone()));
+        tasks.spawn(presence::detect_process_stalls(term.clone()));
         tasks.spawn(scale::run_autoscaler(term.clone()));
-        tasks.spawn(wake::process_wake_up_requests(term.clone()));
+        tasks.spawn(wake::process_scale_from_zero_requests(term.clone()));
         current.send_replace(Some(term.clone()));
         let why = tokio::select! {
             () = shared.shutdown.cancelled() => "shutting down",
@@ -233,5 +233,7 @@ pub(super) async fn run_while_leader(
 /// Waits until this manager no longer leads in `term`. That includes a leader without a quorum, so
 /// that its workers look for another one.
 async fn wait_for_term_end(leadership: &mut watch::Receiver<Leadership>, term: u64) {
-    let _ = leadership.wait_for(|now| !now.leads_in(term)).await;
+    let _ = leadership
+        .wait_for(|now| !now.is_leader_in_term(term))
+        .await;
 }

@@ -163,7 +163,7 @@ pub fn evaluate_liveness(
         return (None, None);
     }
     let Some(heard_ns) = vital.heard_ns else {
-        return evaluate_unseen_node(state, vital.expected_ns, timing, now_ns);
+        return evaluate_unseen_node_liveness(state, vital.expected_ns, timing, now_ns);
     };
     let graces = if vital.session && !vital.beaten {
         FRESH_GRACES
@@ -196,7 +196,7 @@ pub fn evaluate_liveness(
 }
 
 /// Judges a node that this leader has not heard from yet.
-fn evaluate_unseen_node(
+fn evaluate_unseen_node_liveness(
     state: NodeState,
     expected_ns: u64,
     timing: HeartbeatTiming,

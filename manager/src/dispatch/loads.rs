@@ -53,12 +53,12 @@ impl LeadershipTerm {
 
 impl LoadMetricsProvider for Dispatcher {
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>> {
-        let call = move |leader| fetch_load(leader, request.clone());
+        let call = move |leader| fetch_load_metrics(leader, request.clone());
         Box::pin(self.call_leader(forwarded, call))
     }
 }
 
-async fn fetch_load(leader: LeaderLocation, request: LoadRequest) -> Result<LoadResponse> {
+async fn fetch_load_metrics(leader: LeaderLocation, request: LoadRequest) -> Result<LoadResponse> {
     let client = match leader {
         LeaderLocation::Us(term) => return term.read_load_metrics(&request),
         LeaderLocation::Other(client) => client,

@@ -107,7 +107,7 @@ impl Mailbox {
     }
 
     /// Requests an answer to a probe, which also answers those with lower numbers.
-    pub fn request_probe(&self, number: u64) {
+    pub fn queue_liveness_probe(&self, number: u64) {
         self.update_pending(|due| due.probe = due.probe.max(Some(number)));
     }
 
@@ -144,7 +144,7 @@ impl Mailbox {
     }
 
     /// Queues a request to connect to a container. Returns false when the queue is full.
-    pub fn request_connection(&self, order: ReachOrder) -> bool {
+    pub fn request_container_connection(&self, order: ReachOrder) -> bool {
         self.update_pending(|due| {
             let room = due.reaches.len() < REACHES_MAX;
             if room {

@@ -129,7 +129,7 @@ impl Session {
     /// Waits until the worker answers a probe with this number. Returns false if the session ends first.
     pub async fn probe(&self, number: u64) -> bool {
         let mut probed = self.probed.subscribe();
-        self.mailbox.request_probe(number);
+        self.mailbox.queue_liveness_probe(number);
         let answered = async { probed.wait_for(|last| *last >= number).await.is_ok() };
         self.ended.run_until_cancelled(answered).await == Some(true)
     }

@@ -21,7 +21,7 @@ use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
 use super::networks::SentNetworkEntries;
 use super::outbox::QueuedMessage;
-use super::router::role_needing_renewal;
+use super::router::role_for_cert_renewal;
 use super::session::WorkerSession;
 
 /// Timeout for one message; a worker that does not read it loses its session.
@@ -48,7 +48,7 @@ impl WorkerSession<'_> {
         });
         self.queue_message(welcome, Some(&sent_managers), Vec::new())
             .await?;
-        if let Some(role) = role_needing_renewal(&world, self.node_id) {
+        if let Some(role) = role_for_cert_renewal(&world, self.node_id) {
             self.session.mailbox.request_cert_renewal(role);
         }
         let mut held = FileRefCounts::default();

@@ -37,7 +37,7 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
-pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
+pub(super) async fn monitor_node_liveness(term: Arc<LeadershipTerm>) {
     let mut isolation = LeaderIsolationDetector::default();
     loop {
         let timing = term.heartbeat_timing();
@@ -65,7 +65,7 @@ pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
 }
 
 /// Records regularly that this process runs, so that a stall of it is detected.
-pub(super) async fn detect_stalls(term: Arc<LeadershipTerm>) {
+pub(super) async fn detect_process_stalls(term: Arc<LeadershipTerm>) {
     loop {
         let grace_ns = term.heartbeat_timing().grace_ns;
         term.nodes.last_stall_end_ns(term.now_ns(), grace_ns);

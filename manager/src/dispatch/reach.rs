@@ -136,7 +136,7 @@ async fn request_reverse_connection(
 ) -> Result<ContainerConnection> {
     let world = term.world();
     let (node_id, what) = if reach.node.is_empty() {
-        let (task_id, _) = companions::split_reference(&reach.reference);
+        let (task_id, _) = companions::split_container_reference(&reach.reference);
         let task = world
             .task(task_id)
             .ok_or_else(|| Error::not_found("task", task_id))?;
@@ -153,7 +153,7 @@ async fn request_reverse_connection(
     })?;
     let id = format!("{}.{}", term.number, term.shared.next_unique_id());
     let callback = term.reaches.register(&id, node_id)?;
-    let is_queued = session.mailbox.request_connection(ReachOrder {
+    let is_queued = session.mailbox.request_container_connection(ReachOrder {
         id: id.clone(),
         task_id: reach.reference.clone(),
         reach: Some(reach.clone()),

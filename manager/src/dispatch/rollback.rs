@@ -20,7 +20,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks a node that has seen a newer state as awaited, so that its tasks are treated as after a restore
 /// from a backup. Refuses its session if it would reject this leader's term.
-pub(super) async fn detect_state_rollback(
+pub(super) async fn handle_node_ahead_of_leader(
     term: &LeadershipTerm,
     node_id: &str,
     hello: &Hello,

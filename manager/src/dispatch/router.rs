@@ -21,12 +21,12 @@ const ROUND_MAX: usize = 64;
 
 /// Follows the change feed until the leadership term ends. Waiting transactions are handled as one
 /// batch; workers are notified as soon as the feed is empty.
-pub(super) async fn route_transactions(
+pub(super) async fn notify_workers_of_changes(
     term: Arc<LeadershipTerm>,
     mut feed: broadcast::Receiver<Arc<AppliedTransaction>>,
 ) {
     loop {
-        let mut round = RoutingBatch::default();
+        let mut round = WorkerNotificationBatch::default();
         match feed.recv().await {
             Ok(applied) => round.record_transaction(&term.world(), &applied),
             Err(RecvError::Lagged(missed)) => round.record_missed_transactions(missed),
@@ -44,13 +44,13 @@ pub(super) async fn route_transactions(
 }
 
 /// Returns the role for which a node should renew its certificate, if it should.
-pub(super) fn role_needing_renewal(world: &World, node_id: &str) -> Option<Role> {
+pub(super) fn role_for_cert_renewal(world: &World, node_id: &str) -> Option<Role> {
     needs_renewal(world.cluster()?, world.node(node_id)?)
 }
 
 /// Effects of a batch of transactions on the workers.
 #[derive(Debug, Default)]
-struct RoutingBatch {
+struct WorkerNotificationBatch {
     version: u64,
     /// Changed tasks by node.
     tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
@@ -70,7 +70,7 @@ struct RoutingBatch {
     all: bool,
 }
 
-impl RoutingBatch {
+impl WorkerNotificationBatch {
     fn record_missed_transactions(&mut self, missed: u64) {
         tracing::warn!(
             missed,
@@ -194,7 +194,7 @@ impl RoutingBatch {
                 if self.all || self.managers || self.removed {
                     session.mailbox.mark_managers_changed();
                 }
-                if let Some(role) = role_needing_renewal(&world, &node_id) {
+                if let Some(role) = role_for_cert_renewal(&world, &node_id) {
                     session.mailbox.request_cert_renewal(role);
                 }
             }
@@ -206,7 +206,7 @@ impl RoutingBatch {
         }
         for node_id in &self.roles {
             if let Some(session) = term.nodes.session(node_id)
-                && let Some(role) = role_needing_renewal(&world, node_id)
+                && let Some(role) = role_for_cert_renewal(&world, node_id)
             {
                 session.mailbox.request_cert_renewal(role);
             }
@@ -238,7 +238,7 @@ impl RoutingBatch {
         if self.all {
             term.logs.refresh_all();
         } else {
-            term.logs.refresh_for_services(&self.services);
+            term.logs.notify_service_subscriptions(&self.services);
         }
     }
 }
@@ -253,9 +253,12 @@ mod tests {
         report_task_state, set_desired_state, world_from_changes,
     };
 
-    fn round(world: &mut World, changes: impl IntoIterator<Item = Change>) -> RoutingBatch {
+    fn round(
+        world: &mut World,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> WorkerNotificationBatch {
         let applied = apply(world, changes);
-        let mut round = RoutingBatch::default();
+        let mut round = WorkerNotificationBatch::default();
         round.record_transaction(world, &applied);
         round
     }
@@ -312,7 +315,7 @@ mod tests {
         let mut old = node("n1");
         old.cert_trust = trusted_roots_digest(&cluster());
         let mut world = world_from_changes([put_object(cluster()), put_object(old.clone())]);
-        assert_eq!(role_needing_renewal(&world, "n1"), None);
+        assert_eq!(role_for_cert_renewal(&world, "n1"), None);
         let mut promoted = old.clone();
         promoted.spec.as_mut().unwrap().role = Role::Manager.into();
         assert!(
@@ -320,7 +323,7 @@ mod tests {
                 .roles
                 .contains("n1")
         );
-        assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Manager));
+        assert_eq!(role_for_cert_renewal(&world, "n1"), Some(Role::Manager));
         round(&mut world, [put_object(old)]);
         let mut rotated = cluster();
         rotated.root_ca = Some(skep_proto::v1::RootCa {
@@ -328,6 +331,6 @@ mod tests {
             ..Default::default()
         });
         assert!(round(&mut world, [put_object(rotated)]).root);
-        assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Worker));
+        assert_eq!(role_for_cert_renewal(&world, "n1"), Some(Role::Worker));
     }
 }

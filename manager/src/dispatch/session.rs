@@ -171,7 +171,8 @@ impl WorkerSession<'_> {
         inbound: &mut Streaming<WorkerMessage>,
         place: HandshakePermit<'_>,
     ) -> CloseReason {
-        if let Err(ending) = rollback::detect_state_rollback(self.term, self.node_id, &hello).await
+        if let Err(ending) =
+            rollback::handle_node_ahead_of_leader(self.term, self.node_id, &hello).await
         {
             return ending;
         }
@@ -278,7 +279,7 @@ impl WorkerSession<'_> {
                     self.session.store_network_report(report);
                 }
                 Some(Message::Load(batch)) => self.term.record_load_metrics(self.node_id, &batch),
-                Some(Message::Held(held)) => self.term.queue_wake_up_request(held),
+                Some(Message::Held(held)) => self.term.queue_scale_from_zero_request(held),
                 Some(Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
                 }

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Server};
 use super::Dispatcher;
 use crate::control;
 use crate::identity::{Csr, RootAuthority, Subject};
-use crate::memory::MemorySwarm;
+use crate::memory::InMemorySwarm;
 use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 pub const CLUSTER: &str = "c1";
@@ -187,7 +187,7 @@ pub fn world_from_changes(changes: impl IntoIterator<Item = Change>) -> World {
 
 /// In-memory swarm whose writes make only the changes that the dispatcher looks at.
 pub struct FakeSwarm {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     verbs: Mutex<Vec<Verb>>,
     /// While true, writes block.
     pub held: watch::Sender<bool>,
@@ -197,7 +197,7 @@ impl FakeSwarm {
     /// Creates a swarm that this manager leads in term 1.
     pub fn new_as_leader(changes: impl IntoIterator<Item = Change>) -> Arc<Self> {
         Arc::new(Self {
-            memory: MemorySwarm::new(world_from_changes(changes), 16),
+            memory: InMemorySwarm::new(world_from_changes(changes), 16),
             verbs: Mutex::default(),
             held: watch::channel(false).0,
         })
@@ -286,9 +286,9 @@ impl FakeSwarm {
 }
 
 impl Deref for FakeSwarm {
-    type Target = MemorySwarm;
+    type Target = InMemorySwarm;
 
-    fn deref(&self) -> &MemorySwarm {
+    fn deref(&self) -> &InMemorySwarm {
         &self.memory
     }
 }

@@ -24,13 +24,13 @@ const SERVICES_MAX: usize = 1024;
 
 /// Pending reports of hosts that hold connections, by service.
 #[derive(Debug, Default)]
-pub(super) struct WakeUpQueue {
-    reports: Mutex<WakeUpRequests>,
+pub(super) struct ScaleFromZeroQueue {
+    reports: Mutex<ScaleFromZeroRequests>,
     more: Notify,
 }
 
 #[derive(Debug, Default)]
-struct WakeUpRequests {
+struct ScaleFromZeroRequests {
     /// Reports that are still to be processed, by service id.
     services: BTreeMap<ServiceId, HeldService>,
     /// Waiting times already reported, with their service's id: a repeated report must not count
@@ -38,7 +38,7 @@ struct WakeUpRequests {
     known: BTreeSet<(ServiceId, i64)>,
 }
 
-impl WakeUpRequests {
+impl ScaleFromZeroRequests {
     fn add_request(&mut self, report: HeldService) {
         let id = ServiceId::from(&report.service_id);
         if report.waited_ns <= 0 {
@@ -56,7 +56,7 @@ impl WakeUpRequests {
 
 impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
-    pub fn queue_wake_up_request(&self, held: HeldConnections) {
+    pub fn queue_scale_from_zero_request(&self, held: HeldConnections) {
         let world = self.world();
         let mut reports = self.wakes.reports.lock();
         for service in held.services {
@@ -76,7 +76,7 @@ impl LeadershipTerm {
     }
 
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
-    async fn commit_wake_up_request(&self, held: HeldService) {
+    async fn commit_scale_from_zero_request(&self, held: HeldService) {
         let world = self.world();
         let Some(service) = service_changed_by_request(&world, &held) else {
             return;
@@ -120,11 +120,11 @@ fn service_changed_by_request<'a>(
 }
 
 /// Processes the hosts' reports until the leadership ends.
-pub(super) async fn process_wake_up_requests(term: Arc<LeadershipTerm>) {
+pub(super) async fn process_scale_from_zero_requests(term: Arc<LeadershipTerm>) {
     loop {
         term.wakes.more.notified().await;
         let asked = std::mem::take(&mut term.wakes.reports.lock().services).into_values();
-        join_all(asked.map(|held| term.commit_wake_up_request(held))).await;
+        join_all(asked.map(|held| term.commit_scale_from_zero_request(held))).await;
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
             waited_ns,
             ..HeldService::default()
         };
-        let mut reports = WakeUpRequests::default();
+        let mut reports = ScaleFromZeroRequests::default();
         reports.add_request(report(0));
         reports.add_request(report(7));
         assert_eq!(reports.services["web"], report(7), "it has a task by now");

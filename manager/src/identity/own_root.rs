@@ -34,7 +34,7 @@ const MAKE_ONE: &str = "for example: openssl req -x509 -newkey ec -pkeyopt \
      keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt";
 
 /// Returns the root supplied in `asked`; `None` when a new one is to be generated.
-pub(super) fn parse_custom_root(
+pub(super) fn parse_custom_root_ca(
     asked: &RotateRootCa,
     now_ns: i64,
 ) -> Result<Option<RootAuthority>> {

@@ -21,7 +21,7 @@ use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::ca::{RootAuthority, require_root_ca};
-use super::own_root::{is_same_certificate, parse_custom_root};
+use super::own_root::{is_same_certificate, parse_custom_root_ca};
 use super::random::{generate_join_token, generate_token_secret, write_request_with_id};
 use super::trusted_roots_digest;
 use crate::seam::{StateReader, StateWriter, wait_for_change};
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(3);
 pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateRootCa> {
     let root = require_root_ca(cluster)?;
     let now_ns = now_ns();
-    let own = parse_custom_root(asked, now_ns)?;
+    let own = parse_custom_root_ca(asked, now_ns)?;
     let is_present = own
         .as_ref()
         .is_some_and(|own| is_same_certificate(&own.root_ca().cert_pem, &root.cert_pem));

@@ -75,7 +75,7 @@ impl PullGroupCache {
         task_id: &str,
         now: Instant,
     ) -> Arc<ImagePullGroup> {
-        let (task_id, companion) = companions::split_reference(task_id);
+        let (task_id, companion) = companions::split_container_reference(task_id);
         let task = world.task(task_id);
         let Some((task, service)) = task.and_then(|t| Some((t, world.service(&t.service_id)?)))
         else {

@@ -53,7 +53,7 @@ pub fn choose_image_sources(
 /// Returns the name of the image that a node's task or its companion needs, and its id if the
 /// service is pinned to one; `None` if the node has no such task.
 pub fn task_image(world: &World, node_id: &str, task_id: &str) -> Option<(String, String)> {
-    let (task_id, companion) = companions::split_reference(task_id);
+    let (task_id, companion) = companions::split_container_reference(task_id);
     let task = world.task(task_id).filter(|task| task.node_id == node_id)?;
     let (name, id) = container_image(world.service(&task.service_id)?, task, companion)?;
     Some((name.to_owned(), id.to_owned()))

@@ -23,7 +23,7 @@ const FOLDER_MODE: u32 = 0o700;
 /// Encrypted content, which an unlock key decrypts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct LockedContent {
+pub struct EncryptedKeys {
     /// Name of the unlock key, which reveals nothing about it.
     pub key: String,
     /// When the keys were locked, ns since 1970.
@@ -36,7 +36,7 @@ pub struct LockedContent {
 #[serde(rename_all = "snake_case")]
 enum StoredKeyFile {
     Open(StoredKeys),
-    Locked(LockedContent),
+    Locked(EncryptedKeys),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,7 +45,7 @@ struct StoredKeys {
     /// Present from level 2 on. Versions that know level 1 only refuse the file because of this field,
     /// and name it: without the keys they cannot open a state that they would damage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    needs_newer_skep: Option<RequiredLevel>,
+    needs_newer_skep: Option<RequiredSchemaLevel>,
     /// Data keys, newest first.
     data: Vec<String>,
     unsealed: bool,
@@ -54,7 +54,7 @@ struct StoredKeys {
 }
 
 #[derive(Serialize, Deserialize)]
-struct RequiredLevel {
+struct RequiredSchemaLevel {
     level: u32,
     /// Version of Skep that wrote the state.
     version: String,
@@ -98,7 +98,7 @@ pub(super) fn write(path: &Path, data: &DataKeys, state: &KeyState) -> Result<()
     let encoded = |key: &Key| STANDARD.encode(key.secret());
     let data_keys = std::iter::once(&data.current).chain(&data.older);
     let keys = StoredKeys {
-        needs_newer_skep: (state.level > 1).then(|| RequiredLevel {
+        needs_newer_skep: (state.level > 1).then(|| RequiredSchemaLevel {
             level: state.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }),
@@ -113,7 +113,7 @@ pub(super) fn write(path: &Path, data: &DataKeys, state: &KeyState) -> Result<()
             let text = serde_json::to_vec(&keys).map_err(|e| Error::internal(e.to_string()))?;
             let since_ns = now_ns();
             let sealed = lock.key().seal(&aead_associated_data(since_ns), &text)?;
-            StoredKeyFile::Locked(LockedContent {
+            StoredKeyFile::Locked(EncryptedKeys {
                 key: format_key_id(lock.key().id()),
                 since_ns,
                 sealed: STANDARD.encode(sealed),

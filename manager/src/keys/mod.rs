@@ -102,7 +102,7 @@ pub enum LoadedKeys {
 #[derive(Debug, Clone)]
 pub struct LockedKeys {
     path: PathBuf,
-    locked: file::LockedContent,
+    locked: file::EncryptedKeys,
 }
 
 /// Returns the path of the key file, given the folder of the manager's certificates.
@@ -160,7 +160,7 @@ impl ManagerKeys {
     }
 
     /// Records which key wraps the node's private key, if any, and drops the others.
-    pub fn record_wrapping_key(&self, key: Option<&Key>) -> Result<()> {
+    pub fn retain_only_wrapping_key(&self, key: Option<&Key>) -> Result<()> {
         let mut state = self.state.lock();
         if state.wrapping_key() != key || state.node_keys.len() == usize::from(key.is_some()) {
             return Ok(());
@@ -191,7 +191,7 @@ impl ManagerKeys {
     /// Applies the lock setting of the cluster object of this `version`: locked with this key, or
     /// not locked. Returns true if the store must be re-encrypted, because its key was stored
     /// unencrypted until then.
-    pub fn apply_unlock_key(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
+    pub fn apply_autolock_setting(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
         let mut state = self.state.lock();
         if version < state.version || state.lock.as_ref() == lock {
             return Ok(false);

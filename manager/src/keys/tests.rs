@@ -46,15 +46,15 @@ fn locking_rotates_data_key_and_keeps_old_one_while_used() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
     let before = keys.data_keys().current.clone();
-    assert!(keys.apply_unlock_key(Some(&unlock(1)), 5).unwrap());
+    assert!(keys.apply_autolock_setting(Some(&unlock(1)), 5).unwrap());
     let now = keys.data_keys();
     assert_ne!(now.current, before);
     assert_eq!(now.older, std::slice::from_ref(&before));
     // Only the unlock key changes: no data key was exposed, so nothing is re-encrypted.
-    assert!(!keys.apply_unlock_key(Some(&unlock(2)), 6).unwrap());
+    assert!(!keys.apply_autolock_setting(Some(&unlock(2)), 6).unwrap());
     assert_eq!(keys.data_keys(), now);
     // A lock setting of an older state version is ignored.
-    assert!(!keys.apply_unlock_key(Some(&unlock(1)), 5).unwrap());
+    assert!(!keys.apply_autolock_setting(Some(&unlock(1)), 5).unwrap());
     let found = locked(&path).unlock(&unlock(2)).unwrap();
     assert_eq!(found.data_keys(), now);
     assert_eq!(found.wrapping_keys_in_use(), keys.wrapping_keys_in_use());
@@ -71,10 +71,10 @@ fn data_stays_readable_after_disabling_the_lock() {
     let keys = ManagerKeys::create(&path, false).unwrap();
     let wrapped = keys.watch_wrapping_key();
     assert!(wrapped.borrow().is_none());
-    keys.apply_unlock_key(Some(&unlock(1)), 1).unwrap();
+    keys.apply_autolock_setting(Some(&unlock(1)), 1).unwrap();
     let node_key = wrapped.borrow().clone();
     assert!(node_key.is_some());
-    keys.apply_unlock_key(None, 2).unwrap();
+    keys.apply_autolock_setting(None, 2).unwrap();
     assert!(wrapped.borrow().is_none());
     // A crash may have come before the node's key was unwrapped.
     assert_eq!(
@@ -82,19 +82,19 @@ fn data_stays_readable_after_disabling_the_lock() {
         [node_key.clone().unwrap()]
     );
     // Locking again creates a new wrapping key, because the first one was exposed meanwhile.
-    keys.apply_unlock_key(Some(&unlock(1)), 3).unwrap();
+    keys.apply_autolock_setting(Some(&unlock(1)), 3).unwrap();
     let second = wrapped.borrow().clone();
     assert_ne!(second, node_key);
     // The first wrapping key is kept only as long as it may still wrap the node's key.
     let both = [second.clone().unwrap(), node_key.clone().unwrap()];
     assert_eq!(keys.wrapping_keys_in_use(), both);
-    keys.record_wrapping_key(node_key.as_ref()).unwrap();
+    keys.retain_only_wrapping_key(node_key.as_ref()).unwrap();
     assert_eq!(keys.wrapping_keys_in_use(), both);
-    keys.record_wrapping_key(second.as_ref()).unwrap();
+    keys.retain_only_wrapping_key(second.as_ref()).unwrap();
     let found = locked(&path).unlock(&unlock(1)).unwrap();
     assert_eq!(found.wrapping_keys_in_use(), [second.unwrap()]);
-    keys.apply_unlock_key(None, 4).unwrap();
-    keys.record_wrapping_key(None).unwrap();
+    keys.apply_autolock_setting(None, 4).unwrap();
+    keys.retain_only_wrapping_key(None).unwrap();
     assert!(open(&path).wrapping_keys_in_use().is_empty());
 }
 
@@ -102,7 +102,7 @@ fn data_stays_readable_after_disabling_the_lock() {
 fn wrong_key_is_detected_and_file_leaks_no_secret() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
-    keys.apply_unlock_key(Some(&unlock(1)), 1).unwrap();
+    keys.apply_autolock_setting(Some(&unlock(1)), 1).unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
     for secret in [&keys.data_keys().current, &keys.wrapping_keys_in_use()[0]] {
         use base64::Engine as _;
@@ -120,7 +120,7 @@ fn wrong_key_is_detected_and_file_leaks_no_secret() {
 fn tampered_key_file_is_reported_with_a_remedy() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
-    keys.apply_unlock_key(Some(&unlock(1)), 1).unwrap();
+    keys.apply_autolock_setting(Some(&unlock(1)), 1).unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
     let moved = text.replace("\"since_ns\": 1", "\"since_ns\": 2");
     assert_ne!(moved, text);

@@ -82,7 +82,7 @@ impl TimeWindow {
 /// Number and sum of the values in each interval of a window.
 type IntervalSums<V> = Vec<(u32, V)>;
 
-fn add_values<V: SeriesValue>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
+fn add_to_interval_sums<V: SeriesValue>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
     sums.resize(values.len().max(sums.len()), (0, V::default()));
     for ((count, sum), value) in sums.iter_mut().zip(values) {
         if let Some(value) = value {
@@ -93,7 +93,7 @@ fn add_values<V: SeriesValue>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>
 }
 
 /// Collects the measurements for one response.
-struct ResponseBuilder<'a> {
+struct LoadResponseBuilder<'a> {
     store: &'a Store,
     world: &'a World,
     window: TimeWindow,
@@ -110,7 +110,7 @@ pub fn query_load(
     now_ns: u64,
     wall_ns: i64,
 ) -> Result<LoadResponse> {
-    let mut reader = ResponseBuilder {
+    let mut reader = LoadResponseBuilder {
         store,
         world,
         window: TimeWindow::from_request(request, now_ns, wall_ns)?,
@@ -180,7 +180,7 @@ fn task_limits(world: &World, task: &Task) -> Resources {
     })
 }
 
-impl ResponseBuilder<'_> {
+impl LoadResponseBuilder<'_> {
     fn sample_interval(&self, node_id: &str) -> u32 {
         self.store
             .host_metrics(node_id)
@@ -191,7 +191,7 @@ impl ResponseBuilder<'_> {
         let mut sums = IntervalSums::new();
         for task in tasks {
             let every = self.sample_interval(&task.node_id);
-            add_values(&mut sums, self.window.sample_series(&task.series, every));
+            add_to_interval_sums(&mut sums, self.window.sample_series(&task.series, every));
         }
         sums
     }
@@ -202,7 +202,7 @@ impl ResponseBuilder<'_> {
         let mut flow = IntervalSums::new();
         for (node_id, series) in self.store.connection_series(service.id()) {
             let every = self.sample_interval(node_id);
-            add_values(&mut flow, self.window.sample_series(series, every));
+            add_to_interval_sums(&mut flow, self.window.sample_series(series, every));
         }
         let tasks = self.world.tasks_of_service(service.id());
         let limits: Vec<Resources> = running_tasks(tasks)

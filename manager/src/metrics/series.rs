@@ -92,10 +92,10 @@ fieldwise_arithmetic!(ConnectionStats: open, opened);
 /// A value that can be averaged, and its compact form.
 pub trait SeriesValue: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
     /// Compact form in which values are kept.
-    type Kept: Copy;
+    type Packed: Copy;
 
-    fn pack(self) -> Self::Kept;
-    fn unpack(kept: Self::Kept) -> Self;
+    fn pack(self) -> Self::Packed;
+    fn unpack(kept: Self::Packed) -> Self;
 }
 
 /// [`Usage`], compressed to 20 bytes.
@@ -107,7 +107,7 @@ pub struct CompactUsage {
 }
 
 impl SeriesValue for Usage {
-    type Kept = CompactUsage;
+    type Packed = CompactUsage;
 
     fn pack(self) -> CompactUsage {
         let others = [
@@ -141,7 +141,7 @@ impl SeriesValue for Usage {
 }
 
 impl SeriesValue for ConnectionStats {
-    type Kept = [f32; 2];
+    type Packed = [f32; 2];
 
     fn pack(self) -> [f32; 2] {
         [self.open as f32, self.opened as f32]
@@ -163,7 +163,7 @@ struct Point<K> {
 }
 
 /// Adds a value to an average.
-fn merge_into_mean<V: SeriesValue>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
+fn merge_into_mean<V: SeriesValue>(mean: &mut Point<V::Packed>, other: Point<V::Packed>) {
     let (mine, theirs) = (V::unpack(mean.value), V::unpack(other.value));
     let (own, others) = (f64::from(mean.count), f64::from(other.count));
     mean.value = ((mine * own + theirs * others) * (1.0 / (own + others))).pack();
@@ -174,9 +174,9 @@ fn merge_into_mean<V: SeriesValue>(mean: &mut Point<V::Kept>, other: Point<V::Ke
 #[derive(Debug)]
 pub struct Series<V: SeriesValue> {
     /// Values of single time slots, oldest first.
-    fine: VecDeque<Point<V::Kept>>,
+    fine: VecDeque<Point<V::Packed>>,
     /// One-minute averages before `fine`, oldest first.
-    coarse: VecDeque<Point<V::Kept>>,
+    coarse: VecDeque<Point<V::Packed>>,
 }
 
 impl<V: SeriesValue> Default for Series<V> {
@@ -218,7 +218,7 @@ impl<V: SeriesValue> Series<V> {
         self.fine.push_back(new);
     }
 
-    fn downsample(&mut self, mut point: Point<V::Kept>) {
+    fn downsample(&mut self, mut point: Point<V::Packed>) {
         point.slot -= point.slot % MINUTE;
         match self.coarse.back_mut() {
             Some(last) if last.slot == point.slot => merge_into_mean::<V>(last, point),
@@ -289,7 +289,7 @@ impl<V: SeriesValue> Series<V> {
     /// Returns the size of the series on the heap, in bytes.
     #[cfg(test)]
     pub fn bytes(&self) -> usize {
-        let point = size_of::<Point<V::Kept>>();
+        let point = size_of::<Point<V::Packed>>();
         (self.fine.capacity() + self.coarse.capacity()) * point
     }
 }

@@ -212,7 +212,7 @@ impl LeaderLoop {
     }
 
     fn is_still_leader(&self, term: u64) -> bool {
-        self.leadership.borrow().leads_in(term)
+        self.leadership.borrow().is_leader_in_term(term)
     }
 
     fn reject_queued_writes(&mut self) {

@@ -169,12 +169,12 @@ impl Proposer {
         if world.level() >= LEVEL {
             return Ok(None);
         }
-        let Some(newer) = level::required_level(request, world.level()) else {
+        let Some(newer) = level::newest_unsupported_field(request, world.level()) else {
             return Ok(None);
         };
         let behind = level::outdated_managers(world, &self.follow.levels(), newer.level);
         if !behind.is_empty() {
-            return Err(level::unsupported_error(&newer, &behind));
+            return Err(level::outdated_managers_error(&newer, &behind));
         }
         let verb = Verb::RaiseLevel(RaiseLevel { level: newer.level });
         Ok(Some(write_request_in_term(request.term, verb)))
@@ -189,7 +189,7 @@ impl Proposer {
         let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
             let now = leadership.borrow_and_update().clone();
-            if request.term != 0 && !now.leads_in(request.term) {
+            if request.term != 0 && !now.is_leader_in_term(request.term) {
                 return Err(Error::unavailable(format!(
                     "this manager is not the leader in term {}",
                     request.term

@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Proposer, TransactionCommitter};
 use crate::consensus::PROPOSAL_BYTES_MAX;
-use crate::memory::MemorySwarm;
+use crate::memory::InMemorySwarm;
 use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 /// Consensus with one member: applies a log entry for each permit.
 struct Alone {
-    memory: Arc<MemorySwarm>,
+    memory: Arc<InMemorySwarm>,
     /// Permits, each for one log entry.
     permits: Semaphore,
     entries: Mutex<Vec<Transaction>>,
@@ -50,7 +50,7 @@ impl Alone {
             }],
             outcomes: Vec::new(),
         });
-        let memory = MemorySwarm::new(world, 64);
+        let memory = InMemorySwarm::new(world, 64);
         memory.leadership.send_replace(Leadership {
             term: 1,
             leader: leads.then(Leader::default),
@@ -70,9 +70,9 @@ impl Alone {
 }
 
 impl Deref for Alone {
-    type Target = MemorySwarm;
+    type Target = InMemorySwarm;
 
-    fn deref(&self) -> &MemorySwarm {
+    fn deref(&self) -> &InMemorySwarm {
         &self.memory
     }
 }

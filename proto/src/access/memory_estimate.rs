@@ -15,7 +15,7 @@ const DECODED_BYTES_MAX: usize = 128 << 20;
 
 /// Meaning of the next number in the encoding.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum NextToken {
+enum NextVarint {
     /// Number and encoding of a field.
     #[default]
     Key,
@@ -36,7 +36,7 @@ pub(super) struct MemoryEstimator {
     at: usize,
     /// Number of bytes to skip.
     skip: usize,
-    next: NextToken,
+    next: NextVarint,
     /// Value of the next number so far, and number of its bits.
     number: (u64, u32),
     /// Memory for the messages so far, bytes.
@@ -73,7 +73,7 @@ impl MemoryEstimator {
                 continue;
             }
             let (value, bits) = self.number;
-            if self.next == NextToken::Key && bits == 0 {
+            if self.next == NextVarint::Key && bits == 0 {
                 while self.open.last().is_some_and(|(end, _)| *end <= self.at) {
                     self.open.pop();
                 }
@@ -95,22 +95,22 @@ impl MemoryEstimator {
     }
 
     /// Takes a complete number, and returns the meaning of the next one.
-    fn consume_varint(&mut self, value: u64) -> Result<NextToken> {
+    fn consume_varint(&mut self, value: u64) -> Result<NextVarint> {
         match self.next {
-            NextToken::Key => match value & 7 {
-                0 => return Ok(NextToken::Value),
+            NextVarint::Key => match value & 7 {
+                0 => return Ok(NextVarint::Value),
                 1 => self.skip = 8,
-                2 => return Ok(NextToken::Length(self.nested_message_type(value >> 3))),
+                2 => return Ok(NextVarint::Length(self.nested_message_type(value >> 3))),
                 5 => self.skip = 4,
                 // Groups, which this protocol does not have.
                 _ => return Err(malformed_error()),
             },
-            NextToken::Value => {}
-            NextToken::Length(message) => {
+            NextVarint::Value => {}
+            NextVarint::Length(message) => {
                 let length = usize::try_from(value).unwrap_or(usize::MAX);
                 let Some(message) = message else {
                     self.skip = length;
-                    return Ok(NextToken::Key);
+                    return Ok(NextVarint::Key);
                 };
                 self.decoded += SIZES.get(message).copied().unwrap_or_default();
                 if self.decoded > DECODED_BYTES_MAX {
@@ -123,7 +123,7 @@ impl MemoryEstimator {
                 self.open.push((self.at.saturating_add(length), message));
             }
         }
-        Ok(NextToken::Key)
+        Ok(NextVarint::Key)
     }
 
     /// Returns the type of the message that a field of the current message contains, if it does.

@@ -19,7 +19,7 @@ const SOURCES_MAX: usize = 4_096;
 
 /// One caller of one method.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum UsageKey {
+enum CallerMethodKey {
     /// Network of a caller without a certificate.
     Source(IpAddr, &'static str),
     /// Name in a certificate.
@@ -43,7 +43,7 @@ impl CallerUsage {
 
 #[derive(Debug, Default)]
 struct UsageTable {
-    all: HashMap<UsageKey, CallerUsage>,
+    all: HashMap<CallerMethodKey, CallerUsage>,
     /// Number of entries at which unused ones are removed.
     prune_at: usize,
 }
@@ -56,7 +56,7 @@ pub(super) struct RateLimiter(Arc<Mutex<UsageTable>>);
 #[derive(Debug)]
 pub(super) struct InFlightCallGuard {
     usage: RateLimiter,
-    key: UsageKey,
+    key: CallerMethodKey,
 }
 
 impl Drop for InFlightCallGuard {
@@ -79,17 +79,17 @@ impl RateLimiter {
         let mut calls = self.0.lock();
         calls.prune(now);
         let key = match caller {
-            Caller::Certified(peer, _) => UsageKey::Name(peer.node_id.clone(), method.path),
+            Caller::Certified(peer, _) => CallerMethodKey::Name(peer.node_id.clone(), method.path),
             Caller::Unknown(remote) => {
-                let own = UsageKey::Source(rate_limit_addr(remote.ip()), method.path);
+                let own = CallerMethodKey::Source(rate_limit_addr(remote.ip()), method.path);
                 let is_full = calls.all.len() >= SOURCES_MAX && !calls.all.contains_key(&own);
                 if is_full {
-                    UsageKey::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path)
+                    CallerMethodKey::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path)
                 } else {
                     own
                 }
             }
-            Caller::Local => UsageKey::Name(String::new(), method.path),
+            Caller::Local => CallerMethodKey::Name(String::new(), method.path),
         };
         let used = calls.all.entry(key.clone()).or_insert(CallerUsage {
             open: 0,
@@ -132,8 +132,8 @@ impl UsageTable {
         if self.all.len() < self.prune_at.max(SOURCES_MAX) {
             return;
         }
-        let is_used = |key: &UsageKey, used: &CallerUsage| {
-            let (UsageKey::Source(_, path) | UsageKey::Name(_, path)) = key;
+        let is_used = |key: &CallerMethodKey, used: &CallerUsage| {
+            let (CallerMethodKey::Source(_, path) | CallerMethodKey::Name(_, path)) = key;
             let rate = super::find_method(path).map_or(0, |method| method.per_second_max);
             used.open > 0 || (rate > 0 && used.recent_call_count(rate, now) > 0.0)
         };

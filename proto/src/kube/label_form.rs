@@ -140,11 +140,11 @@ pub fn workload(spec: &ServiceSpec) -> Option<&str> {
 }
 
 /// Sets the workload of a spec that is to be sent, in the form that managers of all versions accept.
-pub fn set_workload(spec: &mut ServiceSpec, workload: String) {
+pub fn set_workload_label(spec: &mut ServiceSpec, workload: String) {
     spec.labels.insert(KUBE_OBJECT_LABEL.to_owned(), workload);
 }
 
-/// Returns the path by which errors name the workload that [`set_workload`] sets.
+/// Returns the path by which errors name the workload that [`set_workload_label`] sets.
 pub fn workload_field_path() -> String {
     format!("labels[{KUBE_OBJECT_LABEL:?}]")
 }
@@ -201,7 +201,7 @@ pub fn service_to_typed_form(service: &mut Service) {
 pub fn service_to_label_form(service: &mut Service) {
     for spec in service.specs_mut() {
         if let Some(workload) = spec.kube_workload.take() {
-            set_workload(spec, workload);
+            set_workload_label(spec, workload);
         }
     }
 }
@@ -264,7 +264,7 @@ mod tests {
     fn every_spec_of_a_service_is_converted() {
         let spec = |workload: &str| {
             let mut spec = ServiceSpec::default();
-            set_workload(&mut spec, workload.to_owned());
+            set_workload_label(&mut spec, workload.to_owned());
             spec
         };
         let original = Service {

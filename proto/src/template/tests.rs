@@ -216,7 +216,7 @@ fn many_calls_in_each_round_of_a_loop_are_cut_off() {
     assert!(message.contains("did not finish within 2s"), "{message}");
 
     let too_long = "template expansion timed out";
-    let allowance = TimeBudget::begin();
+    let allowance = SharedValidationBudget::begin();
     assert_eq!(validate_field("{{.Task.Slot}}"), Ok(()));
     assert_eq!(validate_field(&busy).unwrap_err().message, too_long);
     let next = validate_field(r#"{{len "a"}}"#).unwrap_err();

@@ -92,7 +92,7 @@ impl AdmissionControl {
             return None;
         }
         let source = rate_limit_addr(remote.ip());
-        if self.wait_for_hello(&tcp, source).await.is_none() {
+        if self.wait_for_client_hello(&tcp, source).await.is_none() {
             tracing::debug!(%remote, "client sent no data, or data that is not TLS");
             return None;
         }
@@ -124,7 +124,7 @@ impl AdmissionControl {
         };
         drop(slot);
         let info = peer_info(&stream, remote);
-        if info.peer.as_ref().is_some_and(has_expired) {
+        if info.peer.as_ref().is_some_and(is_certificate_expired) {
             // A full handshake rejects an expired certificate, but a resumed session does not check
             // it.
             tracing::debug!(%remote, "rejected a connection: the client certificate has expired");
@@ -181,7 +181,7 @@ impl AdmissionControl {
     /// Waits for the client's whole first message, so that a silent client does not occupy a
     /// handshake slot. `None` if it does not come in time. The timeout is shorter if many
     /// clients are silent, above all on this address, because a working client sends at once.
-    async fn wait_for_hello(&self, tcp: &Stream, source: IpAddr) -> Option<()> {
+    async fn wait_for_client_hello(&self, tcp: &Stream, source: IpAddr) -> Option<()> {
         let permit = self.silent_of.semaphore_for(source).try_acquire_owned();
         let step = if permit.is_ok() { GRACE } else { GRACE / 4 };
         let began = Instant::now();
@@ -263,7 +263,7 @@ async fn peek_client_hello(tcp: &Stream) -> Option<()> {
     }
 }
 
-fn has_expired(peer: &Peer) -> bool {
+fn is_certificate_expired(peer: &Peer) -> bool {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.is_ok_and(|now| i128::from(peer.not_after_ns) < i128::try_from(now.as_nanos()).unwrap_or(0))
 }

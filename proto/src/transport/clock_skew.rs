@@ -62,9 +62,9 @@ macro_rules! forward_signature_checks {
 
 /// Verifier for managers' certificates.
 #[derive(Debug)]
-pub(super) struct ServerVerifier(Arc<WebPkiServerVerifier>);
+pub(super) struct SkewTolerantServerVerifier(Arc<WebPkiServerVerifier>);
 
-impl ServerVerifier {
+impl SkewTolerantServerVerifier {
     /// Creates a verifier for certificates that `roots` signed.
     pub fn from_roots(roots: Arc<RootCertStore>) -> Result<Arc<Self>, CredentialError> {
         let provider = Arc::new(default_provider());
@@ -73,7 +73,7 @@ impl ServerVerifier {
     }
 }
 
-impl ServerCertVerifier for ServerVerifier {
+impl ServerCertVerifier for SkewTolerantServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -93,9 +93,9 @@ impl ServerCertVerifier for ServerVerifier {
 
 /// Verifier for clients' certificates. A client may also have none.
 #[derive(Debug)]
-pub(super) struct ClientVerifier(Arc<dyn ClientCertVerifier>);
+pub(super) struct SkewTolerantClientVerifier(Arc<dyn ClientCertVerifier>);
 
-impl ClientVerifier {
+impl SkewTolerantClientVerifier {
     /// Creates a verifier for certificates that `roots` signed.
     pub fn from_roots(roots: Arc<RootCertStore>) -> Result<Arc<Self>, CredentialError> {
         let provider = Arc::new(default_provider());
@@ -106,7 +106,7 @@ impl ClientVerifier {
     }
 }
 
-impl ClientCertVerifier for ClientVerifier {
+impl ClientCertVerifier for SkewTolerantClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.0.client_auth_mandatory()
     }

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::clock_skew::{ClientVerifier, ServerVerifier};
+use super::clock_skew::{SkewTolerantClientVerifier, SkewTolerantServerVerifier};
 use super::expired::renewal_signing_payload;
 use super::peer::Peer;
 
@@ -168,7 +168,7 @@ fn parse_tls_material(
     // the identity service to join; each RPC checks its caller.
     let mut server = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(ClientVerifier::from_roots(store.clone())?)
+        .with_client_cert_verifier(SkewTolerantClientVerifier::from_roots(store.clone())?)
         .with_single_cert(chain.clone(), private()?)?;
     server.alpn_protocols = vec![b"h2".to_vec()];
     // Session resumption skips the verification of certificates, the most expensive part of
@@ -183,7 +183,7 @@ fn parse_tls_material(
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(ServerVerifier::from_roots(store)?)
+        .with_custom_certificate_verifier(SkewTolerantServerVerifier::from_roots(store)?)
         .with_client_auth_cert(chain, private()?)?;
     client.alpn_protocols = vec![b"h2".to_vec()];
     client.resumption = Resumption::disabled();

@@ -14,7 +14,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::clock_skew::ServerVerifier;
+use super::clock_skew::SkewTolerantServerVerifier;
 use super::credentials::{CredentialError, Credentials, root_store};
 use super::peer::PeerRole;
 use crate::error::root_cause;
@@ -71,7 +71,7 @@ impl ClientTlsMode {
     pub(super) fn client_config(&self, addr: &str) -> Result<Arc<ClientConfig>, CredentialError> {
         let verifier: Arc<dyn ServerCertVerifier> = match self {
             Self::Credentials(credentials) => return Ok(credentials.client_config(addr)),
-            Self::Root(pem) => ServerVerifier::from_roots(Arc::new(root_store(pem)?))?,
+            Self::Root(pem) => SkewTolerantServerVerifier::from_roots(Arc::new(root_store(pem)?))?,
             Self::Nobody => Arc::new(AcceptAnyServer),
         };
         let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))

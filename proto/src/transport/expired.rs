@@ -9,7 +9,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::UnixTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::clock_skew::ClientVerifier;
+use super::clock_skew::SkewTolerantClientVerifier;
 use super::credentials::{parse_certificates, root_store};
 use super::peer::{CERT_BACKDATE_NS, Peer, validity_ns};
 use crate::clock::to_duration;
@@ -49,7 +49,7 @@ impl ExpiredCertificate {
         let roots = root_store(roots).map_err(|e| refused(&e))?;
         // As of its last second, because it was good until then.
         let last = to_duration(until_ns).saturating_sub(Duration::from_secs(1));
-        ClientVerifier::from_roots(Arc::new(roots))
+        SkewTolerantClientVerifier::from_roots(Arc::new(roots))
             .map_err(|e| refused(&e))?
             .verify_client_cert(leaf, issuers, UnixTime::since_unix_epoch(last))
             .map_err(|e| refused(&e))?;

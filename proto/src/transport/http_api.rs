@@ -64,7 +64,11 @@ pub fn host_without_port(addr: &str) -> &str {
 
 /// Checks that the manager at `addr` (`host:port`) serves HTTP with a certificate that is valid for
 /// `server_name`. It does not show that the manager accepts `credentials`.
-pub async fn probe_http(addr: &str, server_name: &str, credentials: &Credentials) -> Result<()> {
+pub async fn probe_https_handshake(
+    addr: &str,
+    server_name: &str,
+    credentials: &Credentials,
+) -> Result<()> {
     let mut config = ClientConfig::clone(&credentials.client_config(addr));
     config.alpn_protocols = vec![ALPN_HTTP1.to_vec()];
     config.resumption = Resumption::disabled();
@@ -121,7 +125,7 @@ mod tests {
         let addr = listener.local_addr().unwrap().to_string();
         let options = AcceptOptions::default();
         let _accepted = accept_by_role(listener, manager, options, Handle::current());
-        let error = probe_http(&addr, HTTP_SERVER_NAME, &viewer).await;
+        let error = probe_https_handshake(&addr, HTTP_SERVER_NAME, &viewer).await;
         assert_eq!(error.unwrap_err().code(), Code::Unsupported);
     }
 

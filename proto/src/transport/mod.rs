@@ -30,7 +30,7 @@ pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
 pub use dial::{ClientTlsMode, DialOptions, dial, dial_lazy};
 pub use expired::ExpiredCertificate;
-pub use http_api::{HTTP_SERVER_NAME, HttpServer, host_without_port, probe_http};
+pub use http_api::{HTTP_SERVER_NAME, HttpServer, host_without_port, probe_https_handshake};
 pub(crate) use network::rate_limit_addr;
 pub use origin::{DelegatedCaller, RequestOrigin, VIA_METADATA};
 pub(crate) use peer::caller_from_extensions;

@@ -62,7 +62,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let contexts = Contexts::for_user()?;
     contexts.check_name_available(&args.name)?;
     let client = session.client().await?;
-    let mut local = client.daemon_client("context create")?;
+    let mut local = client.local_daemon_client("context create")?;
     let issued = client
         .call_with_timeout(local.issue_operator(IssueOperatorRequest {
             name: args.name.clone(),

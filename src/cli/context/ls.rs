@@ -62,7 +62,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Ok(bundle) => ContextRow {
                 managers: bundle.managers.join(","),
                 cluster_id: bundle.cluster_id.clone(),
-                ..swarm.take_row(&bundle)
+                ..swarm.take_row_for_context(&bundle)
             },
             Err(error) => {
                 ui.warning(&error.to_string());
@@ -122,7 +122,7 @@ async fn fetch_context_grants(
 
 impl ContextGrants {
     /// Returns a row with the role, scope and expiry of a context whose file is here.
-    fn take_row(&mut self, bundle: &Bundle) -> ContextRow {
+    fn take_row_for_context(&mut self, bundle: &Bundle) -> ContextRow {
         let Some(peer) = bundle.certificate_identity() else {
             return ContextRow::default();
         };

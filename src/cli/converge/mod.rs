@@ -143,7 +143,7 @@ pub async fn wait_for_all_services(
 }
 
 /// State of a wait between polls.
-struct WaitState<'a> {
+struct ConvergenceWaitState<'a> {
     flags: &'a WaitFlags,
     stable_since: Option<Instant>,
     blocked_since: Option<Instant>,
@@ -167,7 +167,7 @@ async fn poll_until_converged(
         })
         .await
         .ok();
-    let mut wait = WaitState {
+    let mut wait = ConvergenceWaitState {
         flags: waiting,
         stable_since: None,
         blocked_since: None,
@@ -191,12 +191,12 @@ async fn poll_until_converged(
             }
             let view = JobProgress::new(&service, &tasks, &nodes);
             view.show_progress(progress);
-            wait.evaluate_job(progress, &service, &view, &tasks)
+            wait.job_wait_result(progress, &service, &view, &tasks)
         } else {
             let view =
                 ServiceProgress::new(&service, &tasks, &nodes, waiting.goal == WaitGoal::Scale);
             view.show_progress(progress);
-            wait.evaluate_service(progress, &service, &view)
+            wait.service_wait_result(progress, &service, &view)
         };
         if let Some(result) = result {
             return add_scheduler_explanation(client, &service, result).await;
@@ -261,9 +261,9 @@ async fn wait_for_event(events: &mut Option<Streaming<Event>>) {
     }
 }
 
-impl WaitState<'_> {
+impl ConvergenceWaitState<'_> {
     /// Returns the result of waiting for a job, or `None` while its newest run is in progress.
-    fn evaluate_job(
+    fn job_wait_result(
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
@@ -295,7 +295,7 @@ impl WaitState<'_> {
     }
 
     /// Returns the result of waiting for a service, or `None` while it may still converge.
-    fn evaluate_service(
+    fn service_wait_result(
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
@@ -326,7 +326,7 @@ impl WaitState<'_> {
                 }
             }
             UpdateProgress::UnderWay => {
-                progress.set_footer(&update::format_progress(service));
+                progress.set_footer(&update::format_update_progress(service));
                 self.record_progress(service, view, now);
                 // Time that the health check adds to the monitor period is no lack of progress.
                 let excused = now

@@ -42,7 +42,7 @@ pub fn classify_update_status(name: &str, service: &Service, goes_back: bool) ->
 }
 
 /// Formats progress as `update: 3 of 10 done, 1 failed`; empty if nothing is in progress.
-pub fn format_progress(service: &Service) -> String {
+pub fn format_update_progress(service: &Service) -> String {
     let Some(status) = &service.update_status else {
         return String::new();
     };
@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn progress_is_reported_while_the_update_advances() {
         assert_eq!(
-            format_progress(&with(State::Updating)),
+            format_update_progress(&with(State::Updating)),
             "update: 3 of 10 done, 1 failed"
         );
-        assert_eq!(format_progress(&with(State::Completed)), "");
+        assert_eq!(format_update_progress(&with(State::Completed)), "");
     }
 }

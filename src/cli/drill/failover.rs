@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
-use super::{COLUMNS, catch_interrupts, connect_to_managers, run_round};
+use super::{COLUMNS, catch_interrupts, connect_to_managers, run_failover_round};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, LeaderFailureMode, Options, Report};
 use crate::ui::Ui;
@@ -56,7 +56,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             args.rounds,
             options.mode.past_participle()
         ));
-        let report = run_round(ui, &managers, &options, round, None, &mut interrupts).await?;
+        let report =
+            run_failover_round(ui, &managers, &options, round, None, &mut interrupts).await?;
         if args.format == "text" {
             ui.write_text(&drill::format_round(
                 &report,

@@ -9,7 +9,7 @@ use super::super::{CommandResult, Session};
 use super::connect_to_managers;
 use crate::cli::prompt::confirm;
 use crate::cli::values::parse_duration;
-use crate::drill::{HostDrill, HostReport, format_duration};
+use crate::drill::{NodeIsolationDrill, NodeIsolationReport, format_duration};
 use crate::ui::Ui;
 
 /// Cut a host off from the leader, and measure how long until its tasks run elsewhere
@@ -37,7 +37,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let node = client.node(&args.node).await?;
     let nodes = client.nodes(Vec::new()).await?;
-    let drill = HostDrill::prepare(&connect_to_managers(&client).await?, &nodes, node).await?;
+    let drill =
+        NodeIsolationDrill::prepare(&connect_to_managers(&client).await?, &nodes, node).await?;
     let name = drill.node.hostname();
     let tasks: Vec<String> = drill.tasks.iter().map(|task| task.short_name()).collect();
     ui.status(&format!(
@@ -73,7 +74,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Err(error.into())
 }
 
-fn format_report_lines(name: &str, report: &HostReport) -> Vec<String> {
+fn format_report_lines(name: &str, report: &NodeIsolationReport) -> Vec<String> {
     let after = |time: Option<Duration>, what: &str| match time {
         Some(time) => format!("{name} was {what} after {}", format_duration(time)),
         None => format!("{name} was not {what} in time"),
@@ -91,7 +92,7 @@ fn format_report_lines(name: &str, report: &HostReport) -> Vec<String> {
     lines
 }
 
-fn to_json(name: &str, report: &HostReport) -> Value {
+fn to_json(name: &str, report: &NodeIsolationReport) -> Value {
     let ms = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1000.0);
     let tasks = report.tasks.iter().map(|task| {
         let (node, time) = task.running.clone().unzip();

@@ -52,7 +52,7 @@ fn catch_interrupts() -> Result<Interrupts> {
 
 /// Runs one round against the leader. If it is interrupted, removes the round's services and fails; a
 /// second interrupt skips that.
-async fn run_round(
+async fn run_failover_round(
     ui: &mut Ui,
     managers: &[Manager],
     options: &Options,

@@ -7,7 +7,7 @@ use skep_proto::Error;
 
 use super::super::{CommandResult, Session};
 use super::failover::ensure_drill_passed;
-use super::{COLUMNS, catch_interrupts, connect_to_managers, run_round};
+use super::{COLUMNS, catch_interrupts, connect_to_managers, run_failover_round};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, CallOutcome, IsolatedLeaderReport, LeaderFailureMode, Options};
 use crate::ui::Ui;
@@ -37,7 +37,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ui.status("generating load on the followers, then partitioning the leader from them");
     let mut minority = IsolatedLeaderReport::default();
     let interrupts = &mut catch_interrupts()?;
-    let report = run_round(ui, &managers, &options, 1, Some(&mut minority), interrupts).await?;
+    let report =
+        run_failover_round(ui, &managers, &options, 1, Some(&mut minority), interrupts).await?;
     let IsolatedLeaderReport {
         reactions,
         caught_up,

@@ -25,7 +25,7 @@ pub trait SecretOrConfigKind: Debug + Clone + Copy + Send + Sync + 'static {
     const WORD: &'static str;
     /// Returns names for shell completion.
     fn complete_names() -> Vec<CompletionCandidate> {
-        completion::complete_file_names(Self::KIND)
+        completion::complete_secret_or_config_names(Self::KIND)
     }
 }
 

@@ -12,7 +12,7 @@ use super::Args;
 use super::swarm::DockerSwarmClient;
 use super::volumes::{ExistingSwarmObjects, VolumeAdoptionPlan};
 use crate::cli::node::update_spec;
-use crate::cli::stack::apply::create_network_request;
+use crate::cli::stack::apply::build_create_network_request;
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandError, CommandResult, Session, exit_if_failed};
@@ -145,7 +145,7 @@ async fn apply_plan(
     let mut failed = false;
     for network in &plan.networks {
         ui.write_line(&format!("Creating network {}", network.name))?;
-        failed |= !send_write_and_report(ui, client, create_network_request(network)).await;
+        failed |= !send_write_and_report(ui, client, build_create_network_request(network)).await;
     }
     for config in &plan.configs {
         ui.write_line(&format!("Creating config {}", config.name))?;

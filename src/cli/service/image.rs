@@ -35,7 +35,7 @@ impl ImagePinningFlags {
     }
 
     /// Returns whether the image has to be resolved even if its name is unchanged.
-    pub fn should_force_resolve(&self) -> bool {
+    pub fn uses_local_image(&self) -> bool {
         self.image_from_here || self.should_build()
     }
 
@@ -79,13 +79,13 @@ impl ImagePinningFlags {
     ) -> Result<Option<ResolvedImage>> {
         let request = ResolveImageRequest {
             reference: container.image.clone(),
-            local: self.should_force_resolve(),
+            local: self.uses_local_image(),
             registry_auth: container.registry_auth.clone(),
         };
         let mut images = client.images_client()?;
         match client.call_with_timeout(images.resolve(request)).await {
             Ok(found) => Ok(Some(found)),
-            Err(error) if self.should_force_resolve() => Err(error),
+            Err(error) if self.uses_local_image() => Err(error),
             // A manager of an earlier version does not support the request.
             Err(error) if error.code() == Code::Unsupported => Ok(None),
             Err(error) => Ok(Some(ResolvedImage {
@@ -106,7 +106,7 @@ impl ImagePinningFlags {
         found: ResolvedImage,
     ) -> Result<()> {
         let container = task.container_named(name).cloned().unwrap_or_default();
-        if self.should_force_resolve() && found.image_id.is_empty() {
+        if self.uses_local_image() && found.image_id.is_empty() {
             return Err(Error::new(
                 Code::NotFound,
                 format!(

@@ -9,7 +9,7 @@ use skep_proto::{Code, Result};
 
 use crate::cli::batch::BatchOutcome;
 use crate::cli::converge::{WaitFlags, WaitGoal, wait_for_all_services};
-use crate::cli::{CommandResult, Session, completion, if_found};
+use crate::cli::{CommandResult, Session, completion, none_if_not_found};
 use crate::ui::Ui;
 
 /// Services to act on, and the flags for waiting.
@@ -76,7 +76,7 @@ async fn send_request(client: &Client, verb: Verb) -> Result<WriteResponse> {
         (Err(unknown), Verb::RestartService(restart)) if unknown.code() == Code::NotFound => {
             let task = restart.service;
             let replaced = client.write(Verb::ReplaceTask(ReplaceTask { task })).await;
-            if_found(replaced)?.ok_or(unknown)
+            none_if_not_found(replaced)?.ok_or(unknown)
         }
         (result, _) => result,
     }

@@ -155,7 +155,7 @@ impl ListFlags {
         update_list_by_key(&mut c.devices, &self.device_add, &self.device_rm, |d| {
             or_if_empty(&d.target, &d.source)
         });
-        self.apply_hosts(&mut c.hosts);
+        self.apply_extra_hosts(&mut c.hosts);
         update_list(&mut c.groups, &self.group_add, &self.group_rm);
         parse::capabilities::update_capabilities(
             (&mut c.cap_add, &mut c.cap_drop),
@@ -191,7 +191,7 @@ impl ListFlags {
         all
     }
 
-    fn apply_hosts(&self, hosts: &mut Vec<String>) {
+    fn apply_extra_hosts(&self, hosts: &mut Vec<String>) {
         for removal in &self.host_rm {
             *hosts = hosts
                 .iter()

@@ -185,12 +185,12 @@ impl LogPrinter {
             0 => source.node_id.clone(),
             slot => slot.to_string(),
         };
-        let (task_id, container) = companions::split_reference(&source.task_id);
+        let (task_id, container) = companions::split_container_reference(&source.task_id);
         let mut name = format!("{service}.{slot}");
         if !self.flags.no_task_ids {
             name = format!("{name}.{}", format_id(task_id, self.flags.no_trunc));
         }
-        name = companions::format_reference(&name, container);
+        name = companions::format_container_reference(&name, container);
         let node = if !self.flags.no_resolve && !source.hostname.is_empty() {
             &source.hostname
         } else {

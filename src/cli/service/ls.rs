@@ -81,8 +81,9 @@ fn count_tasks<'a>(services: &[Service], tasks: &'a [Task]) -> BTreeMap<&'a str,
         // are down have the state orphaned here, and so do not count.
         count.running += u64::from(task.state() == TaskState::Running);
         let done = task.state() == TaskState::Complete;
-        count.wanted +=
-            u64::from(task.desired() == task.target_state() && !(done && task.job_iteration > 0));
+        count.wanted += u64::from(
+            task.desired() == task.desired_state_after_start() && !(done && task.job_iteration > 0),
+        );
         count.completed += u64::from(done);
     }
     counts

@@ -37,7 +37,7 @@ impl DryRunFlags {
     }
 
     /// Creates the flags for `skep service plan`.
-    pub fn for_plan(format: Option<String>) -> Self {
+    pub fn for_plan_command(format: Option<String>) -> Self {
         Self {
             dry_run: true,
             plan_format: format,
@@ -187,7 +187,7 @@ impl From<&PlanResponse> for PlanOutput {
             when: t.reason.clone(),
         });
         let rejection = |r: &Refusal| NodeRejectionOutput {
-            filter: json::filter_name(r.filter()),
+            filter: json::scheduling_filter_name(r.filter()),
             nodes: r.nodes,
             reason: r.reason.clone(),
             nearest: r.nearest.clone(),

@@ -66,7 +66,7 @@ fn write_service(
 /// Writes a line with a label and a duration, if there is one.
 fn write_duration(text: &mut String, label: &str, ns: Option<i64>) -> Result {
     ns.map_or(Ok(()), |ns| {
-        writeln!(text, "{label}{}", human::exact_duration(ns))
+        writeln!(text, "{label}{}", human::format_exact_duration(ns))
     })
 }
 
@@ -138,7 +138,11 @@ fn write_update_config(
     match config.progress_deadline_ns {
         None => {}
         Some(0) => writeln!(text, " Progress deadline: none")?,
-        Some(ns) => writeln!(text, " Progress deadline: {}", human::exact_duration(ns))?,
+        Some(ns) => writeln!(
+            text,
+            " Progress deadline: {}",
+            human::format_exact_duration(ns)
+        )?,
     }
     if config.canary > 0 {
         write!(text, " Canaries:      {}", config.canary)?;
@@ -349,7 +353,7 @@ fn write_healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
         ("Start interval", health.start_interval_ns),
     ];
     for (name, ns) in durations.into_iter().filter(|(_, ns)| *ns != 0) {
-        writeln!(text, "  {name} = {}", human::exact_duration(ns))?;
+        writeln!(text, "  {name} = {}", human::format_exact_duration(ns))?;
     }
     write_if_set(text, "  Retries = ", &health.retries)?;
     if !health.test.is_empty() {

@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             client
                 .dry_run_write(verb)
                 .await
-                .map(|plan| describe_moves(&service, &plan))
+                .map(|plan| describe_task_moves(&service, &plan))
         } else {
             client.write(verb).await.map(|done| done.warnings)
         };
@@ -55,7 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns a line per planned move, or the reasons why there is none.
-fn describe_moves(service: &str, plan: &PlanResponse) -> Vec<String> {
+fn describe_task_moves(service: &str, plan: &PlanResponse) -> Vec<String> {
     let moves = plan
         .tasks
         .iter()
@@ -94,13 +94,16 @@ mod tests {
             ..PlanResponse::default()
         };
         assert_eq!(
-            describe_moves("web", &plan),
+            describe_task_moves("web", &plan),
             ["web: web.1 would move from n1 to n2"]
         );
         let nothing = PlanResponse {
             warnings: vec!["web: nothing to move".into()],
             ..PlanResponse::default()
         };
-        assert_eq!(describe_moves("web", &nothing), ["web: nothing to move"]);
+        assert_eq!(
+            describe_task_moves("web", &nothing),
+            ["web: nothing to move"]
+        );
     }
 }

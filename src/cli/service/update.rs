@@ -86,7 +86,7 @@ pub async fn run_plan_command(args: PlanArgs, ui: &mut Ui, session: &Session) ->
         let error = Error::invalid("--build", "cannot be used with skep service plan");
         return Err(CommandError::usage(error));
     }
-    update.dry_run = DryRunFlags::for_plan(args.format.or(update.dry_run.plan_format));
+    update.dry_run = DryRunFlags::for_plan_command(args.format.or(update.dry_run.plan_format));
     run(update, ui, session).await
 }
 
@@ -170,7 +170,7 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         if args.with_registry_auth {
             registry::add_credentials(ui, task_mut(&mut spec)).await?;
         }
-        if args.image.is_some() || args.pinning.should_force_resolve() {
+        if args.image.is_some() || args.pinning.uses_local_image() {
             make_tag_explicit(&mut spec);
             let before = service.task_spec();
             let task = task_mut(&mut spec);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_client::{Client, build_service_upsert};
-use skep_compose::{DesiredFile, DesiredService, Stack};
+use skep_compose::{DesiredSecretOrConfig, DesiredService, Stack};
 use skep_proto::Result;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
@@ -82,7 +82,10 @@ pub fn remove_internal_dependency_warnings(stack: &Stack, warnings: &mut Vec<Str
 
 /// Creates or updates a secret or config. Services keep the old content until their own update, so
 /// that they roll only once.
-pub fn build_file_upsert(file: &DesiredFile, now: Option<&StoredSecretOrConfig>) -> Verb {
+pub fn build_secret_or_config_upsert(
+    file: &DesiredSecretOrConfig,
+    now: Option<&StoredSecretOrConfig>,
+) -> Verb {
     match now {
         None => Verb::CreateFile(CreateFile {
             kind: file.kind.into(),
@@ -93,7 +96,7 @@ pub fn build_file_upsert(file: &DesiredFile, now: Option<&StoredSecretOrConfig>)
 }
 
 /// Creates a network.
-pub fn create_network_request(spec: &NetworkSpec) -> Verb {
+pub fn build_create_network_request(spec: &NetworkSpec) -> Verb {
     Verb::CreateNetwork(CreateNetwork {
         spec: Some(spec.clone()),
     })
@@ -122,14 +125,14 @@ pub fn changed_network_options(wanted: &NetworkSpec, now: &Network) -> Vec<&'sta
 }
 
 /// Removes a network.
-pub fn remove_network_request(network: &Network) -> Verb {
+pub fn build_remove_network_request(network: &Network) -> Verb {
     Verb::RemoveNetwork(RemoveNetwork {
         network: network.id().to_owned(),
     })
 }
 
 /// Removes a service.
-pub fn remove_service_request(service: &Service) -> Verb {
+pub fn build_remove_service_request(service: &Service) -> Verb {
     Verb::RemoveService(RemoveService {
         service: service.id().to_owned(),
     })
@@ -137,7 +140,7 @@ pub fn remove_service_request(service: &Service) -> Verb {
 
 /// Returns the writes that remove all secrets, configs and networks, in that order, each with its
 /// object: `network shop_default`.
-pub fn file_and_network_removals(objects: &DeployedStack) -> Vec<(String, Verb)> {
+pub fn non_service_removal_requests(objects: &DeployedStack) -> Vec<(String, Verb)> {
     let mut removals = Vec::new();
     for kind in [Kind::Secret, Kind::Config] {
         for (name, file) in objects.secrets_or_configs(kind) {
@@ -149,13 +152,19 @@ pub fn file_and_network_removals(objects: &DeployedStack) -> Vec<(String, Verb)>
         }
     }
     for (name, network) in &objects.networks {
-        removals.push((format!("network {name}"), remove_network_request(network)));
+        removals.push((
+            format!("network {name}"),
+            build_remove_network_request(network),
+        ));
     }
     removals
 }
 
 /// Removes a service's references to the networks, secrets and configs that `is_new` selects.
-pub fn remove_references(spec: &mut ServiceSpec, is_new: impl Fn(Kind, &str) -> bool) {
+pub fn remove_references_to_new_objects(
+    spec: &mut ServiceSpec,
+    is_new: impl Fn(Kind, &str) -> bool,
+) {
     let Some(task) = &mut spec.task else { return };
     task.networks.retain(|n| !is_new(Kind::Network, &n.network));
     for container in task.containers_mut() {
@@ -165,8 +174,8 @@ pub fn remove_references(spec: &mut ServiceSpec, is_new: impl Fn(Kind, &str) -> 
 }
 
 /// Describes the change to a secret or config; `None` if there is none.
-fn describe_file_change(
-    file: &DesiredFile,
+fn describe_secret_or_config_change(
+    file: &DesiredSecretOrConfig,
     now: Option<&StoredSecretOrConfig>,
 ) -> Option<&'static str> {
     let Some(now) = now else {
@@ -218,12 +227,12 @@ pub async fn print_deploy_plan(
         } else if file.kind == Kind::Secret {
             hidden.push(name);
         }
-        if let Some(what) = describe_file_change(file, now.as_ref()) {
+        if let Some(what) = describe_secret_or_config_change(file, now.as_ref()) {
             changes.push(format!("{} {name}: {what}", file.kind.word()));
         }
     }
     let orphans = prune.then(|| present.orphans(stack));
-    for (object, _) in orphans.iter().flat_map(file_and_network_removals) {
+    for (object, _) in orphans.iter().flat_map(non_service_removal_requests) {
         changes.push(format!("{object}: remove"));
     }
     let mut outcome = if changes.is_empty() {
@@ -239,7 +248,7 @@ pub async fn print_deploy_plan(
         let mut spec = desired_spec(service, now);
         let had_networks = spec.task.iter().any(|task| !task.networks.is_empty());
         // Omits references to missing objects, because a dry run with them would be refused.
-        remove_references(&mut spec, |kind, name| new.contains(&(kind, name)));
+        remove_references_to_new_objects(&mut spec, |kind, name| new.contains(&(kind, name)));
         // A service that scales to zero would be refused without a network to be woken on.
         let sleeps = spec.scaling.as_ref().is_some_and(|s| s.min == 0);
         let lost_networks = had_networks && spec.task.iter().all(|task| task.networks.is_empty());
@@ -265,7 +274,7 @@ pub async fn print_deploy_plan(
         outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
     for service in orphans.iter().flat_map(|orphans| orphans.services.values()) {
-        let plan = plan::request_plan(client, remove_service_request(service)).await?;
+        let plan = plan::request_plan(client, build_remove_service_request(service)).await?;
         outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
     if !hidden.is_empty() {

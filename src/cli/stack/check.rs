@@ -41,7 +41,7 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
     let new = |name: &String| !present.networks.contains_key(name);
     for network in stack.networks.iter().filter(|n| new(&n.name)) {
         let about = format!("{} {}", Kind::Network.word(), network.name);
-        writes.push((about, apply::create_network_request(network)));
+        writes.push((about, apply::build_create_network_request(network)));
     }
     let mut room = DATA_BYTES_MAX;
     for file in &stack.files {
@@ -53,7 +53,7 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
             // Truncates content beyond the limit, because references need only the object to exist.
             None => file.spec.data.truncate(1),
         }
-        writes.push((about, apply::build_file_upsert(&file, now)));
+        writes.push((about, apply::build_secret_or_config_upsert(&file, now)));
     }
     for service in &stack.services {
         let name = &service.spec.name;

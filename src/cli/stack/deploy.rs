@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap_complete::ArgValueCandidates;
 use skep_client::{Client, build_service_upsert};
-use skep_compose::{DesiredFile, DesiredService, Stack};
+use skep_compose::{DesiredSecretOrConfig, DesiredService, Stack};
 use skep_proto::Error;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
@@ -193,7 +193,9 @@ async fn deploy_networks(
             continue;
         }
         ui.write_line(&format!("Creating network {name}"))?;
-        let response = client.write(apply::create_network_request(network)).await?;
+        let response = client
+            .write(apply::build_create_network_request(network))
+            .await?;
         ui.print_warnings(&response.warnings);
     }
     Ok(())
@@ -205,13 +207,15 @@ async fn deploy_secrets_and_configs<'a>(
     client: &Client,
     stack: &'a Stack,
     present: &DeployedStack,
-) -> Result<Vec<(&'a DesiredFile, StoredSecretOrConfig)>, CommandError> {
+) -> Result<Vec<(&'a DesiredSecretOrConfig, StoredSecretOrConfig)>, CommandError> {
     let mut renewed = Vec::new();
     for file in &stack.files {
         let word = file.kind.word();
         let name = &file.spec.name;
         let now = present.secrets_or_configs(file.kind).get(name);
-        let response = client.write(apply::build_file_upsert(file, now)).await?;
+        let response = client
+            .write(apply::build_secret_or_config_upsert(file, now))
+            .await?;
         ui.print_warnings(&response.warnings);
         let after = response
             .object
@@ -299,9 +303,11 @@ async fn prune_orphans(ui: &mut Ui, client: &Client, orphans: &DeployedStack) ->
     let mut each = BatchOutcome::default();
     for service in orphans.services.values() {
         ui.write_line(&format!("Removing service {}", service.name()))?;
-        client.write(apply::remove_service_request(service)).await?;
+        client
+            .write(apply::build_remove_service_request(service))
+            .await?;
     }
-    for (object, verb) in apply::file_and_network_removals(orphans) {
+    for (object, verb) in apply::non_service_removal_requests(orphans) {
         ui.write_line(&format!("Removing {object}"))?;
         // Fails if a service outside the stack uses the object.
         each.record(ui, client.write(verb).await);
@@ -313,7 +319,7 @@ async fn prune_orphans(ui: &mut Ui, client: &Client, orphans: &DeployedStack) ->
 async fn update_dependent_services(
     ui: &mut Ui,
     client: &Client,
-    renewed: Vec<(&DesiredFile, StoredSecretOrConfig)>,
+    renewed: Vec<(&DesiredSecretOrConfig, StoredSecretOrConfig)>,
 ) -> CommandResult {
     for (file, now) in renewed {
         let verb = now.update_request(file.kind, file.spec.clone(), false);

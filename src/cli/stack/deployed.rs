@@ -8,7 +8,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
 use skep_proto::{Error, Result};
 
-use crate::cli::if_found;
+use crate::cli::none_if_not_found;
 use crate::cli::stored_file::StoredSecretOrConfig;
 
 /// Services, networks, secrets and configs by their names.
@@ -100,7 +100,7 @@ pub async fn check_external_objects_exist(client: &Client, stack: &Stack) -> Res
                 object.map(|object| StoredSecretOrConfig::from_object(&object).unwrap_or_default());
             (file.map(|file| file.spec.name), " FILE")
         };
-        if if_found(found)?.is_none_or(|found| !found.eq_ignore_ascii_case(name)) {
+        if none_if_not_found(found)?.is_none_or(|found| !found.eq_ignore_ascii_case(name)) {
             return Err(Error::not_found(word, name).hint(format!(
                 "the {word} is external; create it with skep {word} create {name}{content}"
             )));

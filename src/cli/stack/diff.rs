@@ -30,6 +30,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let stack = args.source.load_stack(ui, args.stack)?;
     let client = session.client().await?;
     super::deployed::check_external_objects_exist(&client, &stack).await?;
-    let how = DryRunFlags::for_plan(args.format);
+    let how = DryRunFlags::for_plan_command(args.format);
     apply::print_deploy_plan(ui, &client, &stack, args.prune, &how).await
 }

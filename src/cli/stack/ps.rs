@@ -59,6 +59,7 @@ async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
     let stacks = count_services_by_stack(&services);
     let names = || stacks.iter().map(|(name, _)| *name);
     let owner = names().rfind(|name| stack.starts_with(&format!("{name}_")));
-    let meant = skep_proto::suggest::similar_names(stack, names()).or(owner.map(str::to_owned))?;
+    let meant =
+        skep_proto::suggest::format_similar_names(stack, names()).or(owner.map(str::to_owned))?;
     Some(format!("did you mean {meant}?"))
 }

@@ -49,15 +49,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         for service in present.services.values() {
             ui.write_line(&format!("Removing service {}", service.name()))?;
-            let verb = apply::remove_service_request(service);
-            if each.record_if_found(ui, client.write(verb).await).is_some() {
+            let verb = apply::build_remove_service_request(service);
+            if each
+                .record_ignoring_not_found(ui, client.write(verb).await)
+                .is_some()
+            {
                 gone.insert(service.id().to_owned());
             }
         }
         // Networks can be removed while tasks on them are still stopping.
-        for (object, verb) in apply::file_and_network_removals(&present) {
+        for (object, verb) in apply::non_service_removal_requests(&present) {
             ui.write_line(&format!("Removing {object}"))?;
-            each.record_if_found(ui, client.write(verb).await);
+            each.record_ignoring_not_found(ui, client.write(verb).await);
         }
     }
     if !(args.detach || gone.is_empty()) {

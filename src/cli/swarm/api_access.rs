@@ -3,7 +3,7 @@
 use skep_client::{Bundle, Client, ConnectTarget, Contexts};
 use skep_proto::objects::Identified;
 use skep_proto::transport::{
-    Credentials, HTTP_SERVER_NAME, host_without_port, probe_http, with_default_port,
+    Credentials, HTTP_SERVER_NAME, host_without_port, probe_https_handshake, with_default_port,
 };
 use skep_proto::v1::{Cluster, IssueOperatorRequest};
 use skep_proto::{Code, Error, Result, human};
@@ -62,7 +62,7 @@ impl ManagerEndpoint {
                 ExpectedTlsName::Common => HTTP_SERVER_NAME,
                 ExpectedTlsName::Host => host_without_port(&addr),
             };
-            if let Err(error) = probe_http(&addr, name, &credentials).await {
+            if let Err(error) = probe_https_handshake(&addr, name, &credentials).await {
                 failure = Some(error);
                 continue;
             }
@@ -72,7 +72,7 @@ impl ManagerEndpoint {
             };
             let accepted = async {
                 let client = Client::connect(&target, session.timeout()).await?;
-                client.state_version().await
+                client.cluster_state_version().await
             };
             match accepted.await {
                 Ok(_) => return Ok(Self { bundle, addr }),
@@ -131,7 +131,7 @@ async fn ensure_local_user_context(client: &Client, ui: &mut Ui) -> Result<(Bund
         name: name.clone(),
         ..IssueOperatorRequest::default()
     };
-    let mut local = client.daemon_client("creating a context")?;
+    let mut local = client.local_daemon_client("creating a context")?;
     let issued = client.call_with_timeout(local.issue_operator(request));
     let mut issued = issued.await?;
     issued.managers.sort_by_key(|m| m.node_id != info.node_id);

@@ -70,7 +70,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     args.networks.apply(&mut spec);
     let is_plain = args.settings.is_empty() && args.networks.is_empty();
     let locks = spec.autolock;
-    let mut local = client.daemon_client("swarm init")?;
+    let mut local = client.local_daemon_client("swarm init")?;
     let made = client
         .call_with_timeout(local.init(InitRequest {
             listen_addr: args.listen_addr.unwrap_or_default(),

@@ -55,7 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     };
     let client = session.client().await?;
-    let mut local = client.daemon_client("swarm join")?;
+    let mut local = client.local_daemon_client("swarm join")?;
     let joined = client
         .call_with_timeout(local.join(JoinRequest {
             listen_addr: args.listen_addr.unwrap_or_default(),

@@ -59,7 +59,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let token = if labels.is_empty() {
         fetch_role_token(&client, role, args.rotate).await?
     } else {
-        ensure_labelled_token(&client, role, labels, args.rotate).await?
+        get_or_create_labelled_token(&client, role, labels, args.rotate).await?
     };
     if args.quiet {
         ui.write_line(&token)?;
@@ -101,7 +101,7 @@ async fn fetch_role_token(client: &Client, role: Role, rotate: bool) -> Result<S
 }
 
 /// Returns the token of a role whose nodes get these labels; creates it if there is none.
-async fn ensure_labelled_token(
+async fn get_or_create_labelled_token(
     client: &Client,
     role: Role,
     labels: BTreeMap<String, String>,

@@ -15,7 +15,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut local = client.daemon_client("swarm leave")?;
+    let mut local = client.local_daemon_client("swarm leave")?;
     client
         .call_without_timeout(local.leave(LeaveRequest { force: args.force }))
         .await?;

@@ -19,7 +19,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut local = client.daemon_client("swarm rejoin")?;
+    let mut local = client.local_daemon_client("swarm rejoin")?;
     let request = RejoinRequest {
         remote_addrs: args.managers.iter().map(|m| with_default_port(m)).collect(),
     };

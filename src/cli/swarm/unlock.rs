@@ -19,7 +19,7 @@ pub struct Args {}
 
 pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut local = client.daemon_client("swarm unlock")?;
+    let mut local = client.local_daemon_client("swarm unlock")?;
     // Checks the host's state first, so that nobody enters a secret without need.
     require_locked(client.info().await?.state())?;
     let line = read_input("key", || {

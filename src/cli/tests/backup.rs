@@ -32,7 +32,7 @@ fn content() -> Vec<Vec<u8>> {
         ..BackupHead::default()
     };
     vec![
-        backup::format_line().into_bytes(),
+        backup::format_version_line().into_bytes(),
         backup::encode_head(head),
         backup::encode_object(secret("db", "hunter2")),
         backup::encode_object(secret("api", "swordfish")),

@@ -51,7 +51,7 @@ async fn client_fails_over_to_a_live_manager() {
         .unwrap();
     assert!(!client.is_local());
     assert_eq!(client.node("alpha").await.unwrap().hostname(), "alpha");
-    let error = client.daemon_client("swarm leave").unwrap_err();
+    let error = client.local_daemon_client("swarm leave").unwrap_err();
     assert!(error.hint.contains("--context"), "{}", error.hint);
 
     let error = Client::connect(&target(vec![dead.clone()]), timeout)

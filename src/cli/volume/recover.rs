@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use super::restore::{RestoreTarget, upload_backup};
 use crate::backup::{BackupInput, DecryptedContent, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
-use crate::cli::{CommandResult, Session, completion, if_found};
+use crate::cli::{CommandResult, Session, completion, none_if_not_found};
 use crate::ui::Ui;
 
 /// Maximum time without data from the manager that has the backup.
@@ -169,7 +169,7 @@ async fn restore_backup_to_node(
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
     let hint = format!("volume {name} was not recovered; you can run the command again");
-    written.map_err(|error| error.or_hint(hint))?;
+    written.map_err(|error| error.with_default_hint(hint))?;
     Ok(target.node_id)
 }
 
@@ -308,7 +308,7 @@ async fn list_tasks_using_volume(client: &Client, record: &SwarmVolume) -> Resul
         return Ok(Vec::new());
     }
     let of_service = vec![filter_term("service", &record.service_id)];
-    let mut tasks = if_found(client.tasks(of_service).await)?.unwrap_or_default();
+    let mut tasks = none_if_not_found(client.tasks(of_service).await)?.unwrap_or_default();
     tasks.retain(|task| task.volumes.contains(&record.name));
     Ok(tasks)
 }
@@ -324,7 +324,7 @@ async fn find_lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String
         let Some(copy) = record.as_ref().and_then(SwarmVolume::current_copy) else {
             continue;
         };
-        let node = if_found(client.node(&copy.node_id).await)?;
+        let node = none_if_not_found(client.node(&copy.node_id).await)?;
         if copy.missing || node.is_none_or(|node| node.state() == NodeState::Down) {
             lost.push(name.clone());
         }

@@ -76,7 +76,7 @@ fn describe_move(held: &NodeVolume, moved: &VolumeMoved, to: &str) -> String {
     if task.is_empty() || ms < 1 {
         return format!("{text}.");
     }
-    let downtime = human::exact_duration(ms * 1_000_000);
+    let downtime = human::format_exact_duration(ms * 1_000_000);
     format!("{text}; {task} was down for {downtime}.")
 }
 

@@ -65,7 +65,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut content = input.decrypt(key.as_ref())?;
     VolumeBackupMetadata::from_content(&mut content)?;
     let mut guard = VolumeCopyGuard::new(&client, args.hooks.into(), target.held.clone());
-    if let Some(container) = guard.container_left_running() {
+    if let Some(container) = guard.container_not_to_be_stopped() {
         return Err(Error::precondition(format!(
             "volume {} is in use: {container} is running",
             target.name
@@ -86,7 +86,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let ended = guard.after_copy(stderr_writer(ui)).await;
     let hint = format!("volume {} is unchanged", target.name);
-    let bytes = written.map_err(|error| error.or_hint(hint))?;
+    let bytes = written.map_err(|error| error.with_default_hint(hint))?;
     ended?;
     if !args.quiet {
         ui.status(&format!(
@@ -203,7 +203,7 @@ pub(super) async fn upload_backup(
         .open_node_stream(&target.node_id, What::WriteVolume(write))
         .await?;
     let (out, mut pieces) = mpsc::channel(CHUNKS_MAX);
-    let read = tokio::task::spawn_blocking(move || read_chunks(content, &out));
+    let read = tokio::task::spawn_blocking(move || stream_decrypted_chunks(content, &out));
     let mut shown = CopyProgress::new(ui.progress(quiet), &target.name);
     let (to, mut bytes) = (line.to, 0_i64);
     let sent = async {
@@ -242,7 +242,7 @@ pub(super) async fn upload_backup(
 }
 
 /// Passes the file on in chunks.
-fn read_chunks(mut content: DecryptedContent, out: &mpsc::Sender<Bytes>) -> Result<()> {
+fn stream_decrypted_chunks(mut content: DecryptedContent, out: &mpsc::Sender<Bytes>) -> Result<()> {
     while let Some(piece) = content.next_chunk()? {
         // The node has refused it, and says why.
         if out.blocking_send(piece.into()).is_err() {

@@ -61,7 +61,7 @@ impl<'a> VolumeCopyGuard<'a> {
     }
 
     /// Whether containers use the volume, and will not be stopped.
-    pub fn container_left_running(&self) -> Option<String> {
+    pub fn container_not_to_be_stopped(&self) -> Option<String> {
         let running = self.running_volume_users();
         let first = running.first().filter(|_| !self.hooks.stop)?;
         Some(first.container_name.clone())
@@ -126,7 +126,7 @@ impl<'a> VolumeCopyGuard<'a> {
         };
         tokio::select! {
             stopped = stopped => stopped,
-            lost = self.holds.keep_alive() => Err(lost),
+            lost = self.holds.renew_until_lost() => Err(lost),
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> VolumeCopyGuard<'a> {
 
     /// Returns when the tasks may run again although the copy is not complete.
     pub async fn wait_until_hold_lost(&self) -> Error {
-        self.holds.keep_alive().await
+        self.holds.renew_until_lost().await
     }
 
     /// Starts the tasks again and runs the command after the copy, with its output to `on_output`.

@@ -8,7 +8,10 @@ use crate::skep;
 
 /// Adds the backups of each volume to the services that mount it. One that only reads what another
 /// one writes has nothing to add.
-pub fn add_backups(project: &StackConverter<'_>, services: &mut [DesiredService]) -> Result<()> {
+pub fn attach_volume_backups(
+    project: &StackConverter<'_>,
+    services: &mut [DesiredService],
+) -> Result<()> {
     for (key, view) in project.root.get("volumes").entries() {
         let settings = view.get("x-skep").get("backup");
         let Some(mut backup) = settings.convert(skep::read_backup)? else {

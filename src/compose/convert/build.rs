@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::canonical::is_remote_context;
+use crate::canonical::is_remote_build_context;
 use crate::view::NodeView;
 
 /// Build section of a service.
@@ -55,7 +55,7 @@ impl Build {
         };
         if !self.inline.is_empty() {
             flag("file", "-");
-        } else if is_remote_context(&self.context) && !self.dockerfile.is_empty() {
+        } else if is_remote_build_context(&self.context) && !self.dockerfile.is_empty() {
             flag("file", &self.dockerfile);
         } else if !self.dockerfile.is_empty() {
             // Docker resolves the path against its working directory, not the context.

@@ -26,7 +26,7 @@ const OWNER_KEYS: &[&str] = &[
 const IGNORED_KEYS: &[&str] = &["restart", "scale", "logging", "platform"];
 
 /// Returns the service in whose tasks each further container runs, by the key of the container.
-pub fn find_owning_services(services: &NodeView<'_>) -> Result<BTreeMap<String, String>> {
+pub fn map_companions_to_owners(services: &NodeView<'_>) -> Result<BTreeMap<String, String>> {
     let mut owners = BTreeMap::new();
     let count = services.entries().count();
     for (name, service) in services.entries() {

@@ -27,8 +27,10 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Res
     };
     let count = place.parse_number::<u64>()?;
     spec.mode = Some(parse_mode(word, count).map_err(|e| place.error(e.message))?);
-    spec.update = deploy.get("update_config").convert(convert_rollout)?;
-    spec.rollback = deploy.get("rollback_config").convert(convert_rollout)?;
+    spec.update = deploy.get("update_config").convert(convert_update_config)?;
+    spec.rollback = deploy
+        .get("rollback_config")
+        .convert(convert_update_config)?;
     let ports = view.get("ports").items().map(|item| convert_port(&item));
     let ports = ports.collect::<Result<_>>()?;
     let endpoint_mode = deploy.get("endpoint_mode").parse_enum()?;
@@ -49,7 +51,7 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Res
     Ok(count.is_some())
 }
 
-fn convert_rollout(view: &NodeView<'_>) -> Result<UpdateConfig> {
+fn convert_update_config(view: &NodeView<'_>) -> Result<UpdateConfig> {
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
         parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),

@@ -10,7 +10,7 @@ use crate::view::NodeView;
 
 /// Secret or config that the stack creates.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DesiredFile {
+pub struct DesiredSecretOrConfig {
     /// Whether it is a secret or a config.
     pub kind: Kind,
     /// Desired spec of the secret or config.
@@ -18,12 +18,12 @@ pub struct DesiredFile {
 }
 
 /// Converts an entry of the `secrets` or `configs` section; `None` if it is external.
-pub fn convert_file(
+pub fn convert_secret_or_config(
     project: &StackConverter<'_>,
     kind: Kind,
     name: &str,
     view: &NodeView<'_>,
-) -> Result<Option<DesiredFile>> {
+) -> Result<Option<DesiredSecretOrConfig>> {
     if is_external(view) {
         let keys = [
             "file",
@@ -63,7 +63,7 @@ pub fn convert_file(
     if data.is_empty() {
         return Err(from.error("the content is empty"));
     }
-    Ok(Some(DesiredFile {
+    Ok(Some(DesiredSecretOrConfig {
         kind,
         spec: FileSpec {
             name: name.to_owned(),

@@ -25,7 +25,7 @@ use super::skep;
 use super::view::NodeView;
 
 pub use build::Build;
-pub use file::DesiredFile;
+pub use file::DesiredSecretOrConfig;
 pub use network::OF_THE_ENGINE;
 
 pub use skep_proto::names::STACK_LABEL as NAMESPACE;
@@ -40,7 +40,7 @@ pub struct Stack {
     /// Services in dependency order.
     pub services: Vec<DesiredService>,
     /// Secrets and configs to create.
-    pub files: Vec<DesiredFile>,
+    pub files: Vec<DesiredSecretOrConfig>,
     /// Networks to create for the stack's services.
     pub networks: Vec<NetworkSpec>,
     /// External secrets, configs and networks, which must exist already.
@@ -106,7 +106,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
     for (section, kind) in [("secrets", Kind::Secret), ("configs", Kind::Config)] {
         for (key, view) in root.get(section).entries() {
             let full = swarm_resource_name(name, key, &view);
-            match file::convert_file(&project, kind, &full, &view)? {
+            match file::convert_secret_or_config(&project, kind, &full, &view)? {
                 Some(file) => stack.files.push(file),
                 None => stack.external.push((kind, full)),
             }
@@ -118,7 +118,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
             .hint("use --profile to enable the services in a profile"));
     }
     let containers = order::sort_by_dependencies(&services, &BTreeMap::new())?;
-    let owners = companion::find_owning_services(&services)?;
+    let owners = companion::map_companions_to_owners(&services)?;
     let mut waits = BTreeMap::new();
     for name in &containers {
         let view = services.get(name);
@@ -135,13 +135,13 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> R
         }
         stack.services.push(service);
     }
-    backup::add_backups(&project, &mut stack.services)?;
+    backup::attach_volume_backups(&project, &mut stack.services)?;
     stack.warnings.append(&mut project.warnings.take());
     let on_networks = services
         .entries()
         .filter(|(name, _)| !owners.contains_key(*name));
     let on_networks = on_networks.map(|(_, service)| service);
-    project.networks.add_used(&mut stack, on_networks);
+    project.networks.add_used_networks(&mut stack, on_networks);
     stack.warnings.extend(ignored::ignored_key_warnings(&root));
     Ok(stack)
 }

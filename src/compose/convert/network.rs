@@ -88,7 +88,11 @@ impl StackNetworks {
     }
 
     /// Adds the networks that these services use to the stack.
-    pub fn add_used<'a>(&self, stack: &mut Stack, services: impl Iterator<Item = NodeView<'a>>) {
+    pub fn add_used_networks<'a>(
+        &self,
+        stack: &mut Stack,
+        services: impl Iterator<Item = NodeView<'a>>,
+    ) {
         let attached = services.filter(|service| engine_network_mode(service).is_none());
         let networks = attached.flat_map(|service| Self::service_networks(&service));
         let used: BTreeSet<&str> = networks.map(|(key, _)| key).collect();

@@ -70,7 +70,7 @@ fn serialize_volumes_with_kind<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(untagged)]
-    enum Entry {
+    enum SerializedVolume {
         Plain(Volume),
         Declared {
             #[serde(flatten)]
@@ -82,8 +82,8 @@ fn serialize_volumes_with_kind<S: Serializer>(
     to.collect_map(volumes.iter().map(|(key, volume)| {
         let mut volume = volume.clone();
         let entry = match volume.labels.remove(VOLUME_KIND) {
-            None => Entry::Plain(volume),
-            Some(kind) => Entry::Declared {
+            None => SerializedVolume::Plain(volume),
+            Some(kind) => SerializedVolume::Declared {
                 volume,
                 skep: [("kind", kind)].into(),
             },

@@ -14,9 +14,9 @@ pub fn is_https(scheme: &str) -> bool {
 }
 
 /// Returns a health check that requests a URL and fails on an error status.
-pub fn http_check(scheme: &str, port: u16, path: &str) -> Vec<String> {
+pub fn http_health_check(scheme: &str, port: u16, path: &str) -> Vec<String> {
     if is_https(scheme) {
-        return tcp_check(port);
+        return tcp_health_check(port);
     }
     let slash = if path.starts_with('/') { "" } else { "/" };
     let path = format!("{slash}{}", utf8_percent_encode(path, NOT_IN_PATHS));
@@ -24,17 +24,17 @@ pub fn http_check(scheme: &str, port: u16, path: &str) -> Vec<String> {
 }
 
 /// Returns a health check that opens a TCP connection.
-pub fn tcp_check(port: u16) -> Vec<String> {
+pub fn tcp_health_check(port: u16) -> Vec<String> {
     vec!["TCP".into(), port.to_string()]
 }
 
 /// Returns a health check that runs a line in the container's shell.
-pub fn shell_check(line: &str) -> Vec<String> {
+pub fn shell_health_check(line: &str) -> Vec<String> {
     vec!["CMD-SHELL".into(), line.into()]
 }
 
 /// Returns a health check that runs a program without a shell.
-pub fn exec_check<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<String> {
+pub fn exec_health_check<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<String> {
     let words = words.into_iter().map(|word| word.as_ref().to_owned());
     std::iter::once("CMD".into()).chain(words).collect()
 }
@@ -45,11 +45,11 @@ mod tests {
 
     #[test]
     fn a_request_is_one_line_whatever_its_path_is() {
-        assert_eq!(http_check("http", 80, ""), ["HTTP", "80", "/"]);
+        assert_eq!(http_health_check("http", 80, ""), ["HTTP", "80", "/"]);
         assert_eq!(
-            http_check("HTTP", 80, "/a b\r\nX: ü"),
+            http_health_check("HTTP", 80, "/a b\r\nX: ü"),
             ["HTTP", "80", "/a%20b%0D%0AX:%20%C3%BC"]
         );
-        assert_eq!(http_check("HTTPS", 443, "/a"), ["TCP", "443"]);
+        assert_eq!(http_health_check("HTTPS", 443, "/a"), ["TCP", "443"]);
     }
 }

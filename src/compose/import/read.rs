@@ -17,7 +17,7 @@ use crate::tree::join_path;
 
 /// Rule for a key of a manifest that is not imported.
 #[derive(Debug, Clone, Copy)]
-pub struct UnsupportedKey {
+pub struct UnsupportedKeyRule {
     /// End of the key's path, without indexes.
     pub key: &'static str,
     /// Value that needs no remark: the other system's default, or `*` for any.
@@ -27,8 +27,8 @@ pub struct UnsupportedKey {
 }
 
 /// Creates a rule for a key that needs no remark.
-pub const fn ignore_key_silently(key: &'static str, usual: &'static str) -> UnsupportedKey {
-    UnsupportedKey {
+pub const fn ignore_key_silently(key: &'static str, usual: &'static str) -> UnsupportedKeyRule {
+    UnsupportedKeyRule {
         key,
         usual,
         why: "",
@@ -36,8 +36,8 @@ pub const fn ignore_key_silently(key: &'static str, usual: &'static str) -> Unsu
 }
 
 /// Creates a rule for a key that always needs a remark.
-pub const fn ignore_key_with_warning(key: &'static str, why: &'static str) -> UnsupportedKey {
-    UnsupportedKey {
+pub const fn ignore_key_with_warning(key: &'static str, why: &'static str) -> UnsupportedKeyRule {
+    UnsupportedKeyRule {
         key,
         usual: "",
         why,
@@ -73,13 +73,13 @@ pub fn strip_nulls(value: &mut Value) {
 
 /// Deserializes one object whose fields are all imported; reports the other keys. `who` names the
 /// object in errors and remarks.
-pub fn read_object<T: DeserializeOwned>(
+pub fn read_and_report_unused_keys<T: DeserializeOwned>(
     value: &Value,
     who: &str,
-    known: &[UnsupportedKey],
+    known: &[UnsupportedKeyRule],
     remarks: &mut ImportWarnings,
 ) -> Result<T> {
-    let mut objects = ObjectReader::default();
+    let mut objects = KeyTrackingReader::default();
     let object = objects.read(value, who)?;
     for reading in &mut objects.0 {
         reading.place = Rc::default();
@@ -90,7 +90,7 @@ pub fn read_object<T: DeserializeOwned>(
 
 /// Deserialized objects. At the end of an import, unknown keys and unread fields are reported.
 #[derive(Debug, Default)]
-pub struct ObjectReader(Vec<TrackedObject>);
+pub struct KeyTrackingReader(Vec<TrackedObject>);
 
 #[derive(Debug)]
 struct TrackedObject {
@@ -100,7 +100,7 @@ struct TrackedObject {
     ignored: Vec<Vec<PathStep>>,
 }
 
-impl ObjectReader {
+impl KeyTrackingReader {
     /// Deserializes one object. `who` names it in errors and remarks.
     pub fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
         // Docker writes null for an absent value.
@@ -122,7 +122,7 @@ impl ObjectReader {
     }
 
     /// Reports all keys that were left out.
-    pub fn report_unused_keys(self, known: &[UnsupportedKey], remarks: &mut ImportWarnings) {
+    pub fn report_unused_keys(self, known: &[UnsupportedKeyRule], remarks: &mut ImportWarnings) {
         for reading in self.0 {
             let mut left = reading.ignored;
             reading
@@ -139,7 +139,7 @@ fn report_unused_key(
     root: &Value,
     steps: &[PathStep],
     who: &str,
-    known: &[UnsupportedKey],
+    known: &[UnsupportedKeyRule],
     remarks: &mut ImportWarnings,
 ) {
     let mut value = Some(root);
@@ -167,16 +167,16 @@ fn report_unused_key(
 
 /// Returns the rule for the key at the end of a path.
 pub fn find_unsupported_key_rule<'a>(
-    known: &'a [UnsupportedKey],
+    known: &'a [UnsupportedKeyRule],
     path: &str,
-) -> Option<&'a UnsupportedKey> {
+) -> Option<&'a UnsupportedKeyRule> {
     known.iter().find(|rule| {
         path.strip_suffix(rule.key)
             .is_some_and(|before| before.is_empty() || before.ends_with('.'))
     })
 }
 
-impl UnsupportedKey {
+impl UnsupportedKeyRule {
     /// Whether the value needs no remark.
     pub fn can_ignore_value(&self, value: &Value) -> bool {
         let text = match value {
@@ -331,7 +331,7 @@ mod tests {
         size: Option<u64>,
     }
 
-    const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+    const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
         ignore_key_silently("parts.policy", "Always"),
         ignore_key_silently("uid", "*"),
         ignore_key_with_warning("color", "paint it yourself"),
@@ -340,7 +340,8 @@ mod tests {
     fn read(text: &str) -> Result<(Thing, Vec<String>)> {
         let mut remarks = ImportWarnings::default();
         let document = parse_documents(text)?.remove(0);
-        let thing = read_object(&document, "thing", UNSUPPORTED_KEYS, &mut remarks)?;
+        let thing =
+            read_and_report_unused_keys(&document, "thing", UNSUPPORTED_KEYS, &mut remarks)?;
         Ok((thing, remarks.into_lines()))
     }
 

@@ -8,8 +8,8 @@ const ALL: &str = "ALL";
 
 /// Normalizes and deduplicates the lists for a new service. A capability in both of them is added.
 pub fn normalize_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let add = collapse_wildcard(to_canonical_set(add));
-    let mut drop = collapse_wildcard(to_canonical_set(drop));
+    let add = collapse_if_contains_all(to_canonical_set(add));
+    let mut drop = collapse_if_contains_all(to_canonical_set(drop));
     drop.retain(|name| !add.contains(name));
     (Vec::from_iter(add), Vec::from_iter(drop))
 }
@@ -61,7 +61,7 @@ fn to_canonical_set(names: &[String]) -> BTreeSet<String> {
 }
 
 /// Reduces a set with `ALL` to `ALL` alone, which includes the others.
-fn collapse_wildcard(names: BTreeSet<String>) -> BTreeSet<String> {
+fn collapse_if_contains_all(names: BTreeSet<String>) -> BTreeSet<String> {
     if names.contains(ALL) {
         BTreeSet::from([ALL.to_owned()])
     } else {

@@ -14,7 +14,7 @@ use crate::backup::{BackupInput, DecryptionKey, Identity};
 
 fn parts(complete: bool) -> BoxStream<'static, Result<BackupPart>> {
     let mut parts = vec![
-        backup::format_line().into_bytes(),
+        backup::format_version_line().into_bytes(),
         backup::encode_head(BackupHead::default()),
     ];
     if complete {

@@ -63,7 +63,13 @@ impl VolumeDestination for VolumeBackupWriter {
             let _stops = stop.clone().drop_guard();
             let (schedule, name) = (copy.schedule.clone(), copy.name.clone());
             // A Tokio task of its own, which lets the tasks run again if nobody waits any more.
-            let mut read = tokio::spawn(read_volume(self.client.clone(), copy, begun, out, stop));
+            let mut read = tokio::spawn(stream_volume_with_hooks(
+                self.client.clone(),
+                copy,
+                begun,
+                out,
+                stop,
+            ));
             let parts = backup_chunk_stream(begin, chunks);
             let mut write = pin!(
                 self.writer
@@ -73,7 +79,7 @@ impl VolumeDestination for VolumeBackupWriter {
                 written = &mut write => (written, read.await),
                 read = &mut read => {
                     let written = tokio::time::timeout(SILENCE_MAX, write).await;
-                    (written.unwrap_or_else(|_| Err(stalled_error())), read)
+                    (written.unwrap_or_else(|_| Err(backup_stalled_error())), read)
                 }
             };
             let ended = |error| Error::internal(format!("failed to read the volume: {error}"));
@@ -84,7 +90,7 @@ impl VolumeDestination for VolumeBackupWriter {
     }
 }
 
-fn stalled_error() -> Error {
+fn backup_stalled_error() -> Error {
     let minutes = SILENCE_MAX.as_secs() / 60;
     Error::timeout(format!(
         "backup aborted: no data written for {minutes} minutes"
@@ -119,7 +125,7 @@ pub(super) fn backup_chunk_stream(
 
 /// Reads a volume, with the commands and the stop of tasks that its settings ask for. Returns a
 /// warning about the copy, or an empty text.
-async fn read_volume(
+async fn stream_volume_with_hooks(
     client: Arc<Client>,
     copy: VolumeBackupJob,
     begun: oneshot::Receiver<()>,
@@ -127,7 +133,7 @@ async fn read_volume(
     stop: CancellationToken,
 ) -> Result<String> {
     match tokio::time::timeout(SILENCE_MAX, begun).await {
-        Err(_) => return Err(stalled_error()),
+        Err(_) => return Err(backup_stalled_error()),
         Ok(Err(_)) => return Ok(String::new()),
         Ok(Ok(())) => {}
     }
@@ -212,7 +218,7 @@ async fn forward_archive(
             ContainerMessage::Data(data) => {
                 let sent = tokio::time::timeout(SILENCE_MAX, out.send(Some(data.data))).await;
                 // If nobody takes it any more, the destination has failed, and says why.
-                if sent.map_err(|_| stalled_error())?.is_err() {
+                if sent.map_err(|_| backup_stalled_error())?.is_err() {
                     return Ok(String::new());
                 }
             }

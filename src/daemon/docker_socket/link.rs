@@ -17,12 +17,12 @@ use skep_worker::docker::socket::{
     DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, is_same_file, socket_metadata,
 };
 
-use super::task_socket_path;
+use super::task_docker_socket_path;
 use crate::daemon::Settings;
 
 /// The paths that the link involves.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SocketLink {
+pub(crate) struct DockerSocketSymlink {
     /// Path of the link.
     path: PathBuf,
     /// The engine's configured socket, which is usually at that path.
@@ -33,7 +33,7 @@ pub(crate) struct SocketLink {
 
 /// Returns the file in which a daemon tells the command line its paths.
 fn socket_paths_file(local: &Path) -> PathBuf {
-    task_socket_path(local).with_file_name("link.json")
+    task_docker_socket_path(local).with_file_name("link.json")
 }
 
 fn io_error(path: &Path, error: &io::Error) -> Error {
@@ -52,7 +52,7 @@ fn remove_if_exists(path: &Path) -> Result<()> {
     }
 }
 
-impl SocketLink {
+impl DockerSocketSymlink {
     pub(super) fn new(settings: &Settings) -> Self {
         let marker = settings.data_dir.join("link-docker-socket");
         Self {
@@ -194,8 +194,8 @@ mod tests {
 
     use super::*;
 
-    fn link(run: &Path, engine: &str) -> SocketLink {
-        SocketLink {
+    fn link(run: &Path, engine: &str) -> DockerSocketSymlink {
+        DockerSocketSymlink {
             path: run.join("docker.sock"),
             engine: run.join(engine),
             marker: run.join("marker"),

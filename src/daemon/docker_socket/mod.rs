@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub(crate) use self::link::SocketLink;
+pub(crate) use self::link::DockerSocketSymlink;
 use skep_docker::{self as docker, Listener, Router};
 
 use super::{Settings, socket};
@@ -33,13 +33,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the path of the socket for tasks, given that of the local socket. Its folder is closed to
 /// the host's users.
-pub(crate) fn task_socket_path(local: &Path) -> PathBuf {
+pub(crate) fn task_docker_socket_path(local: &Path) -> PathBuf {
     local.with_extension("tasks").join("docker.sock")
 }
 
 /// Returns the socket for tasks, unless it is off or [`start`] could not bind it.
-pub(super) fn active_task_socket_path(settings: &Settings) -> Option<PathBuf> {
-    let path = std::path::absolute(task_socket_path(&settings.socket)).ok()?;
+pub(super) fn bound_task_docker_socket_path(settings: &Settings) -> Option<PathBuf> {
+    let path = std::path::absolute(task_docker_socket_path(&settings.socket)).ok()?;
     socket_metadata(&path).map(|_| path)
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn start(
 ) -> JoinHandle<()> {
     let (changed, changes) = watch::channel(());
     let mut stand_ins = ProxySockets {
-        link: SocketLink::new(settings),
+        link: DockerSocketSymlink::new(settings),
         engine: settings.engine_socket.clone(),
         router,
         for_tasks: None,
@@ -69,8 +69,8 @@ pub(super) async fn start(
         let restored = stand_ins.link.restore_engine_socket();
         stand_ins.log_link_error(restored);
     }
-    SocketLink::remove_saved_paths(&settings.socket);
-    let _ = fs::remove_file(task_socket_path(&settings.socket));
+    DockerSocketSymlink::remove_saved_paths(&settings.socket);
+    let _ = fs::remove_file(task_docker_socket_path(&settings.socket));
     if settings.docker_socket.is_some()
         && let Err(error) = stand_ins
             .open_task_socket(&settings.socket, shutdown.clone())
@@ -89,7 +89,7 @@ pub(super) async fn start(
 }
 
 struct ProxySockets {
-    link: SocketLink,
+    link: DockerSocketSymlink,
     engine: PathBuf,
     router: Arc<Router>,
     for_tasks: Option<PathBuf>,
@@ -106,7 +106,7 @@ struct ProxySockets {
 impl ProxySockets {
     /// Binds and serves the socket for tasks.
     async fn open_task_socket(&mut self, local: &Path, shutdown: CancellationToken) -> Result<()> {
-        let path = task_socket_path(local);
+        let path = task_docker_socket_path(local);
         let failed = |error: io::Error| Error::precondition(format!("{}: {error}", path.display()));
         let path = std::path::absolute(&path).map_err(failed)?;
         if let Some(folder) = path.parent() {

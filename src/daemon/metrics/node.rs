@@ -46,7 +46,7 @@ pub fn write_node_metrics(page: &mut MetricsWriter, info: &InfoResponse, has_fai
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
 pub fn write_manager_metrics(page: &mut MetricsWriter, manager: &Manager, store_bytes: u64) {
     let mut info = InfoResponse::default();
-    manager.fill_info(&mut info);
+    manager.fill_swarm_info(&mut info);
     let (figures, voters) = (manager.consensus_metrics(), manager.voters());
     let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skep_compose::import::read::{
-    self, UnsupportedKey, ignore_key_silently, ignore_key_with_warning,
+    self, UnsupportedKeyRule, ignore_key_silently, ignore_key_with_warning,
 };
 use skep_compose::import::remarks::ImportWarnings;
 use skep_proto::v1::{FileReference, FileSpec, NetworkSpec, ServiceSpec, Subnet};
@@ -69,7 +69,7 @@ pub struct MissingSecret {
     pub service: String,
 }
 
-const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
     ignore_key_silently("Spec.TaskTemplate.Runtime", "container"),
     ignore_key_silently("ID", "*"),
     ignore_key_silently("Id", "*"),
@@ -211,7 +211,7 @@ impl ImportPlan {
 
     /// Deserializes an object, and warns about the keys that are not imported.
     fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
-        read::read_object(value, who, UNSUPPORTED_KEYS, &mut self.remarks)
+        read::read_and_report_unused_keys(value, who, UNSUPPORTED_KEYS, &mut self.remarks)
     }
 
     fn add_node_labels(&mut self, node: &Value, here: &ExistingNames) {
@@ -339,7 +339,7 @@ pub fn str_at_pointer<'a>(value: &'a Value, pointer: &str) -> &'a str {
 }
 
 /// Returns the first object that has this text at `pointer`.
-pub(super) fn find_object<'a>(
+pub(super) fn find_by_pointer<'a>(
     objects: &'a [Value],
     pointer: &str,
     text: &str,
@@ -363,7 +363,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> MissingSecret {
     let labels: String = labels.into_iter().flatten().filter_map(flag).collect();
     let holder = services.iter().find_map(|service| {
         let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
-        let file = find_object(files?.as_array()?, "/SecretName", own)?;
+        let file = find_by_pointer(files?.as_array()?, "/SecretName", own)?;
         Some((spec_name(service), str_at_pointer(file, "/File/Name")))
     });
     let create = format!("skep secret create {labels}{}", shell::quote_if_needed(own));

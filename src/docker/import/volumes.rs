@@ -13,7 +13,7 @@ use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, Sw
 use skep_proto::volumes::is_shared_storage;
 use skep_proto::{Error, Result};
 
-use super::plan::{DockerObjects, find_object, str_at_pointer};
+use super::plan::{DockerObjects, find_by_pointer, str_at_pointer};
 
 /// Label of an imported service that would start without its data, with the names of these volumes.
 pub const MISSING_LABEL: &str = "io.skep.import.missing-volumes";
@@ -212,7 +212,7 @@ fn find_volume_node<'a>(
     nodes: &'a [Node],
 ) -> Result<&'a Node, String> {
     let (name, id) = (&used.name, str_at_pointer(used.task, "/NodeID"));
-    let Some(old) = find_object(&there.nodes, "/ID", id) else {
+    let Some(old) = find_by_pointer(&there.nodes, "/ID", id) else {
         return Err(format!(
             "volume {name} is on a host that has left the Docker Swarm"
         ));

@@ -26,12 +26,12 @@ json_objects! {
         due_at: Option<String> = format_time(status.due_at_ns),
         retry_at: Option<String> = format_time(status.retry_at_ns),
         failures: u64,
-        last: Option<Outcome> = status.last.as_ref().map(Into::into),
-        failed: Option<Outcome> = status.failed.as_ref().map(Into::into),
+        last: Option<BackupOutcome> = status.last.as_ref().map(Into::into),
+        failed: Option<BackupOutcome> = status.failed.as_ref().map(Into::into),
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-    struct Outcome from(outcome: &v1::BackupOutcome) {
+    struct BackupOutcome from(outcome: &v1::BackupOutcome) {
         #[serde_with(skip_apply)]
         at: String = human::rfc3339(outcome.at_ns),
         #[serde_with(skip_apply)]

@@ -62,7 +62,7 @@ json_objects! {
         task_defaults: TaskDefaults = spec.into(),
         encryption_config: EncryptionConfig = spec.into(),
         #[serde(skip_deserializing)]
-        placement: Option<Placement> = view.omit_in_api(Some(spec.into())),
+        placement: Option<SchedulingDefaults> = view.omit_in_api(Some(spec.into())),
         #[serde(skip_deserializing)]
         rebalance: Option<Rebalance> = view.omit_in_api(spec.rebalance.as_ref().map(Into::into)),
         #[serde(skip_deserializing)]
@@ -73,7 +73,7 @@ json_objects! {
     }
 
     /// Scheduling defaults of the swarm.
-    struct Placement from(spec: &v1::ClusterSpec) {
+    struct SchedulingDefaults from(spec: &v1::ClusterSpec) {
         strategy: &'static str = match spec.strategy() {
             v1::PlacementStrategy::Unspecified => v1::PlacementStrategy::Spread.word(),
             strategy => strategy.word(),
@@ -214,7 +214,7 @@ impl TlsInfo {
 impl ClusterSpec {
     /// Returns the root CA rotation that the spec requests by a root certificate that is not the
     /// swarm's, by a key, or by a changed `ForceRotate` counter.
-    pub fn requested_rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
+    pub fn requested_ca_rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
         let config = &self.ca_config;
         let own = cluster.root_ca.as_ref().map(|ca| ca.cert_pem.trim_ascii());
         let given = config.signing_ca_cert.trim().as_bytes();

@@ -21,7 +21,7 @@ static API_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let order = "Image Labels Command Args Hostname Env Dir User Groups Privileges Init StopSignal \
         TTY OpenStdin ReadOnly Mounts StopGracePeriod Healthcheck Hosts DNSConfig Secrets Configs \
         Isolation Sysctls CapabilityAdd CapabilityDrop Ulimits";
-    append_unlisted_fields(order, docker_api_fields())
+    ordered_field_names(order, docker_api_fields())
 });
 
 /// Fields of `inspect`, in its order.
@@ -30,11 +30,11 @@ static INSPECT_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
         OpenStdin ReadOnly Mounts StopGracePeriod DrainPeriod ImageID Healthcheck Hosts DNSConfig \
         Sysctls CapabilityAdd CapabilityDrop Ulimits Privileges Isolation OomScoreAdj ShmSize \
         Privileged Devices Secrets Configs";
-    append_unlisted_fields(order, FIELDS.iter())
+    ordered_field_names(order, FIELDS.iter())
 });
 
 /// Returns the names in `order`, followed by those of the `plain` fields that it lacks.
-fn append_unlisted_fields(
+fn ordered_field_names(
     order: &'static str,
     plain: impl Iterator<Item = &'static Field>,
 ) -> Vec<&'static str> {

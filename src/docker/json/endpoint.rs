@@ -20,7 +20,7 @@ json_objects! {
         /// Ports of the virtual addresses that lead to another port of the tasks.
         #[serde(skip_deserializing)]
         virtual_ports: Option<Vec<Port>> =
-            view.omit_in_api(none_if_default(convert_virtual_ports(&endpoint.virtual_ports, view))),
+            view.omit_in_api(none_if_default(convert_vip_ports(&endpoint.virtual_ports, view))),
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) fn convert_ports(ports: &[v1::PortConfig], view: View) -> Vec<Port> {
 }
 
 /// Converts ports of virtual addresses, which are not published.
-fn convert_virtual_ports(all: &[v1::PortConfig], view: View) -> Vec<Port> {
+fn convert_vip_ports(all: &[v1::PortConfig], view: View) -> Vec<Port> {
     let mut ports = convert_ports(all, view);
     ports.iter_mut().for_each(|port| port.publish_mode.clear());
     ports

@@ -31,7 +31,7 @@ struct DiscreteResource {
 }
 
 /// Converts resources to Docker's entries.
-pub(super) fn to_docker_entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
+pub(super) fn to_docker_resources(resources: &[v1::GenericResource]) -> Vec<Generic> {
     let mut all = Vec::new();
     for resource in resources {
         let kind = || resource.kind.clone();

@@ -60,7 +60,7 @@ pub(crate) use round_trip::RoundTripHints;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
 pub use spec::ServiceSpec;
-pub use task::{Task, filter_name};
+pub use task::{Task, scheduling_filter_name};
 
 pub use crate::compat::json::*;
 

@@ -75,7 +75,7 @@ impl From<Driver> for v1::LogDriver {
 
 /// Object of a mount that Docker keeps even if it is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum OptionsKind {
+pub(super) enum MountOptionsKind {
     Volume,
     Driver,
     Tmpfs,
@@ -83,30 +83,30 @@ pub(super) enum OptionsKind {
 
 impl Mount {
     /// Returns the objects that are present, but empty.
-    pub(super) fn empty_option_kinds(&self) -> impl Iterator<Item = OptionsKind> {
+    pub(super) fn empty_option_kinds(&self) -> impl Iterator<Item = MountOptionsKind> {
         let volume = self.volume_options.as_ref();
         let driver = volume.and_then(|volume| volume.driver_config.as_ref());
         let tmpfs = self.tmpfs_options.as_ref();
         let all = [
-            (OptionsKind::Volume, volume.is_some_and(is_default)),
-            (OptionsKind::Driver, driver.is_some_and(is_default)),
-            (OptionsKind::Tmpfs, tmpfs.is_some_and(is_default)),
+            (MountOptionsKind::Volume, volume.is_some_and(is_default)),
+            (MountOptionsKind::Driver, driver.is_some_and(is_default)),
+            (MountOptionsKind::Tmpfs, tmpfs.is_some_and(is_default)),
         ];
         all.into_iter()
             .filter_map(|(options, is_empty)| is_empty.then_some(options))
     }
 
     /// Adds an empty object, unless the mount has one.
-    pub(super) fn add_empty_options(&mut self, options: OptionsKind) {
+    pub(super) fn add_empty_options(&mut self, options: MountOptionsKind) {
         match options {
-            OptionsKind::Volume => {
+            MountOptionsKind::Volume => {
                 self.volume_options.get_or_insert_default();
             }
-            OptionsKind::Driver => {
+            MountOptionsKind::Driver => {
                 let volume = self.volume_options.get_or_insert_default();
                 volume.driver_config.get_or_insert_default();
             }
-            OptionsKind::Tmpfs => {
+            MountOptionsKind::Tmpfs => {
                 self.tmpfs_options.get_or_insert_default();
             }
         }

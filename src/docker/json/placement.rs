@@ -155,7 +155,7 @@ json_objects! {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
         memory_bytes: i64,
-        pub generic_resources: Vec<Generic> = generic::to_docker_entries(generic),
+        pub generic_resources: Vec<Generic> = generic::to_docker_resources(generic),
     }
 }
 

@@ -44,7 +44,7 @@ json_objects! {
         failure_action: String = config.failure_action().word().into(),
         #[serde(skip_serializing_if = "Option::is_none")]
         monitor: Option<i64> = config.monitor_ns.and_then(|ns| view.omit_default_in_api(ns)),
-        max_failure_ratio: Ratio = Ratio { value: config.max_failure_ratio, view },
+        max_failure_ratio: GoStyleFloat = GoStyleFloat { value: config.max_failure_ratio, view },
         order: String = config.order().word().into(),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
         progress_deadline: Option<i64> = view.omit_in_api(config.progress_deadline_ns),
@@ -59,19 +59,19 @@ json_objects! {
 /// more digits than an `f32` has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(from = "f64")]
-struct Ratio {
+struct GoStyleFloat {
     value: f64,
     view: View,
 }
 
-impl From<f64> for Ratio {
+impl From<f64> for GoStyleFloat {
     fn from(value: f64) -> Self {
         let view = View::Api;
         Self { value, view }
     }
 }
 
-impl Serialize for Ratio {
+impl Serialize for GoStyleFloat {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_integer = self.value.fract() == 0.0 && self.value.abs() < 1e9;
         if is_integer && self.view == View::Api {

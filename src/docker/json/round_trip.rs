@@ -8,7 +8,7 @@ use skep_proto::v1;
 
 use super::endpoint::EndpointSpec;
 use super::generic::{self, Generic};
-use super::mount::OptionsKind;
+use super::mount::MountOptionsKind;
 use super::network::AttachmentConfig;
 use super::spec::{ServiceSpec, TaskSpec};
 use super::{View, is_default};
@@ -30,7 +30,7 @@ pub(crate) struct RoundTripHints {
     /// Generic resources, if they were not grouped by kind.
     generic: Vec<Generic>,
     /// Empty objects of mounts, by their targets.
-    empty_options: Vec<(String, OptionsKind)>,
+    empty_options: Vec<(String, MountOptionsKind)>,
 }
 
 impl RoundTripHints {
@@ -105,7 +105,7 @@ impl RoundTripHints {
 }
 
 fn regroup_generic_resources(entries: &[Generic]) -> Vec<Generic> {
-    generic::to_docker_entries(&generic::group_by_kind(entries.to_vec()))
+    generic::to_docker_resources(&generic::group_by_kind(entries.to_vec()))
 }
 
 /// Converts a spec for Docker's API, as its author wrote it.

@@ -17,14 +17,14 @@ json_objects! {
         cpu_percent: u32,
         memory_percent: u32,
         connections: u64,
-        prometheus: Option<Prometheus> = rule.prometheus.as_ref().map(Into::into),
-        peaks: Vec<Peak> = rule.peaks.iter().map(Into::into).collect(),
+        prometheus: Option<PrometheusMetric> = rule.prometheus.as_ref().map(Into::into),
+        peaks: Vec<ScheduledMinReplicas> = rule.peaks.iter().map(Into::into).collect(),
         window: Option<i64> = rule.window_ns,
         idle: Option<i64> = rule.idle_ns,
         wake_timeout: Option<i64> = rule.wake_timeout_ns,
     }
 
-    struct Prometheus from(measure: &v1::PrometheusMeasure) {
+    struct PrometheusMetric from(measure: &v1::PrometheusMeasure) {
         #[serde(rename = "URL")]
         url: String,
         query: String,
@@ -38,7 +38,7 @@ json_objects! {
         secret: String,
     }
 
-    struct Peak from(peak: &v1::ScalePeak) {
+    struct ScheduledMinReplicas from(peak: &v1::ScalePeak) {
         cron: String,
         #[serde(skip_serializing_if = "is_default")]
         timezone: String,

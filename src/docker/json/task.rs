@@ -89,7 +89,7 @@ json_objects! {
     }
 
     struct Refusal from(refusal: &v1::Refusal) {
-        filter: String = filter_name(refusal.filter()).to_owned(),
+        filter: String = scheduling_filter_name(refusal.filter()).to_owned(),
         nodes: u32,
         reason: String,
         nearest: String,
@@ -105,7 +105,7 @@ impl Task {
         Self {
             name: Some(task.name()),
             networks_attachments: networks.attachments(&task.addresses),
-            assigned_generic_resources: generic::to_docker_entries(&task.generic),
+            assigned_generic_resources: generic::to_docker_resources(&task.generic),
             verdict: task.verdict.as_ref().map(Into::into),
             ..Self::for_view(task, service, View::Inspect)
         }
@@ -134,7 +134,7 @@ impl Task {
             };
             TaskSpec::new(&unknown, View::Api)
         });
-        shown.generic_resources = generic::to_docker_entries(&task.generic);
+        shown.generic_resources = generic::to_docker_resources(&task.generic);
         if task.job_iteration != 0 {
             // Swarm counts a job's slots from 0 and a service's from 1, and its client waits for a
             // job by these numbers. Skep counts both from 1.
@@ -189,7 +189,7 @@ fn original_spec(service: &v1::Service, template_version: u64) -> Option<&v1::Se
 }
 
 /// Returns the name of a scheduling filter.
-pub fn filter_name(filter: v1::Filter) -> &'static str {
+pub fn scheduling_filter_name(filter: v1::Filter) -> &'static str {
     match filter {
         v1::Filter::State => "state",
         v1::Filter::Availability => "availability",

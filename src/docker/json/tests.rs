@@ -403,7 +403,7 @@ fn root_ca_rotates_when_changed_or_forced() {
     let asked = |config: Value| {
         let json = serde_json::json!({ "CAConfig": config });
         let spec: ClusterSpec = serde_json::from_value(json).unwrap();
-        spec.requested_rotation(&cluster)
+        spec.requested_ca_rotation(&cluster)
             .map(|rotation| (rotation.ca_cert, rotation.ca_key))
     };
     assert_eq!(asked(serde_json::json!({ "ForceRotate": 4 })), None);

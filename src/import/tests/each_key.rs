@@ -1,7 +1,7 @@
 //! Tests that every key of a manifest has an effect on the stack, or is reported.
 
 use serde_json::{Value, json};
-use skep_compose::import::read::{self, UnsupportedKey};
+use skep_compose::import::read::{self, UnsupportedKeyRule};
 
 use super::*;
 use crate::import::{kube, marathon, nomad};
@@ -93,7 +93,7 @@ fn is_told(remarks: &[String], path: &str) -> bool {
 }
 
 /// Returns the keys that have neither an effect on the file nor a remark.
-fn lost(system: System, known: &[UnsupportedKey], text: &str) -> Vec<String> {
+fn lost(system: System, known: &[UnsupportedKeyRule], text: &str) -> Vec<String> {
     let all = Value::Array(read::parse_documents(text).unwrap());
     let import = |all: &Value| import_documents(system, all.as_array().unwrap());
     let whole = import(&all).unwrap();

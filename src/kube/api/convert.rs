@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_compose::import::remarks::ImportWarnings;
 use skep_compose::import::specs::{ImportedService, ImportedStack, NETWORK, batched_update_config};
-use skep_compose::{DesiredFile, IMAGE};
+use skep_compose::{DesiredSecretOrConfig, IMAGE};
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
 use skep_proto::v1::{
     ContainerSpec, FileSpec, Kind, MountType, NetworkAttachment, NetworkSpec, ServiceSpec,
@@ -29,7 +29,7 @@ pub(super) struct ConvertedWorkload {
     /// Whether the workload sets its number of replicas.
     pub is_counted: bool,
     /// Secrets and configs that its containers mount.
-    pub files: Vec<DesiredFile>,
+    pub files: Vec<DesiredSecretOrConfig>,
     pub networks: Vec<NetworkSpec>,
     /// Differences from Kubernetes.
     pub remarks: ImportWarnings,
@@ -54,7 +54,7 @@ impl<'a> RelatedObjectMatcher<'a> {
     }
 
     /// Whether an object has an effect on the workload.
-    pub fn is_affected_by(&self, object: &Value) -> bool {
+    pub fn affects_workload(&self, object: &Value) -> bool {
         let (workload, template) = (self.workload, self.template);
         match str_at(object, "/kind") {
             "Service" => selects_pod_template(object, template),
@@ -128,7 +128,7 @@ pub(super) fn convert_workload(
     related: &[Value],
 ) -> Result<ConvertedWorkload> {
     let own = RelatedObjectMatcher::new(workload);
-    let related = related.iter().filter(|object| own.is_affected_by(object));
+    let related = related.iter().filter(|object| own.affects_workload(object));
     let objects = std::iter::once(workload)
         .chain(related)
         .map(normalize_object);
@@ -154,7 +154,7 @@ pub(super) fn convert_workload(
                 data: data.clone()?.into_bytes(),
                 templating: String::new(),
             };
-            Some(DesiredFile { kind, spec })
+            Some(DesiredSecretOrConfig { kind, spec })
         }));
     }
     let mut made = ConvertedWorkload {
@@ -168,7 +168,7 @@ pub(super) fn convert_workload(
         }],
         remarks,
     };
-    extend_update_monitor(&mut made.spec);
+    extend_monitor_for_health_check(&mut made.spec);
     mark_stdin_once(&mut made.spec, workload);
     Ok(made)
 }
@@ -250,7 +250,7 @@ fn resolve_resource_names(space: &str, stack: &ImportedStack, container: &mut Co
 
 /// Has an update watch its new tasks for as long as their health check takes to find one unhealthy:
 /// objects of Kubernetes do not say how long that is.
-fn extend_update_monitor(spec: &mut ServiceSpec) {
+fn extend_monitor_for_health_check(spec: &mut ServiceSpec) {
     let health = spec
         .container()
         .and_then(|container| container.health.as_ref());
@@ -458,8 +458,8 @@ mod tests {
             let own = RelatedObjectMatcher::new(workload);
             let parts = objects
                 .iter()
-                .filter(|o| *o == workload || own.is_affected_by(o));
-            let imported = import::import_for_api(parts.cloned().collect()).unwrap();
+                .filter(|o| *o == workload || own.affects_workload(o));
+            let imported = import::import_single_workload(parts.cloned().collect()).unwrap();
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("compose.yaml");
             // The environment of the test must not fill in the missing secret.
@@ -471,7 +471,7 @@ mod tests {
             };
             let loaded = skep_compose::load(&LocalFileSystem, &options).unwrap();
             let mut stack = skep_compose::convert("shop", &loaded, &LocalFileSystem).unwrap();
-            extend_update_monitor(&mut stack.services[0].spec);
+            extend_monitor_for_health_check(&mut stack.services[0].spec);
             let made = convert_workload("shop", workload, &objects).unwrap();
             assert_eq!(made.spec, stack.services[0].spec);
             assert_eq!((made.files, made.networks), (stack.files, stack.networks));

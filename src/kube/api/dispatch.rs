@@ -54,7 +54,7 @@ impl Router {
                 "API discovery documents are read-only",
             ));
         }
-        serve_document(page)
+        serve_non_resource_path(page)
     }
 
     /// Writes in a task of its own, so that the steps of a write are completed even if the client
@@ -90,7 +90,7 @@ impl Router {
         if target.name.is_empty() {
             return list::handle_list(self, call, target).await;
         }
-        let state = self.read_state(target).await?;
+        let state = self.read_swarm_objects(target).await?;
         let found = view::find_object(kind, &state, space, &target.name);
         let mut object = found.ok_or_else(|| target.not_found_error())?;
         ports::add_image_ports(self, call, &mut object).await;
@@ -101,7 +101,7 @@ impl Router {
     }
 }
 
-fn serve_document(page: Route) -> ApiResult {
+fn serve_non_resource_path(page: Route) -> ApiResult {
     let document = match page {
         Route::Versions => Some(discovery::api_versions()),
         Route::Groups => Some(discovery::api_group_list()),

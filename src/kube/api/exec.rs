@@ -52,7 +52,7 @@ pub(super) async fn handle_exec_or_attach(
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(target).await?;
+    let state = router.read_swarm_objects(target).await?;
     let (workload, task) = view::find_pod(&state, target)?;
     let container = call.query_param("container");
     let id = view::container_reference(&workload, task, container).ok_or_else(|| {
@@ -154,7 +154,7 @@ async fn relay_input(
         match message.map_err(|malformed| Error::invalid("message", malformed.to_string()))? {
             Some(Message::Close) => return Ok(()),
             Some(Message::Ping(data)) => to.write(&socket::pong_frame(&data)).await?,
-            Some(Message::Data(data)) => handle_message(sender, &data).await?,
+            Some(Message::Data(data)) => forward_client_message(sender, &data).await?,
             None => match from.read(&mut buffer).await.map_err(disconnect_error)? {
                 0 => return Ok(()),
                 length => reader.feed(buffer.get(..length).unwrap_or_default()),
@@ -163,7 +163,7 @@ async fn relay_input(
     }
 }
 
-async fn handle_message(sender: &ContainerSender, message: &[u8]) -> Result<()> {
+async fn forward_client_message(sender: &ContainerSender, message: &[u8]) -> Result<()> {
     match message.split_first() {
         Some((&STDIN, data)) => {
             for piece in data.chunks(CHUNK_BYTES) {

@@ -41,7 +41,7 @@ pub(super) async fn handle_port_forward(
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
         return Err(StatusError::bad_request(message));
     };
-    let state = router.read_state(target).await?;
+    let state = router.read_swarm_objects(target).await?;
     let (_, task) = view::find_pod(&state, target)?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.

@@ -28,7 +28,7 @@ const CAUSE: &str = "kubernetes.io/change-cause";
 
 /// Revisions in the record of a workload.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct History {
+pub(super) struct RevisionHistory {
     /// Number of the record's own template; 0 if it has none.
     number: u64,
     /// Earlier revisions, the newest first.
@@ -77,7 +77,7 @@ impl Revision {
     }
 }
 
-impl History {
+impl RevisionHistory {
     /// Parses the stored form, in which the list may be absent.
     pub fn parse(record: &Value) -> Self {
         let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64);
@@ -273,7 +273,7 @@ fn automatic_rollback_status(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns all known revisions of a workload, also the one that was rolled back.
-pub(super) fn all_revisions(now: &Workload<'_>) -> Vec<Revision> {
+pub(super) fn revisions_including_failed(now: &Workload<'_>) -> Vec<Revision> {
     let mut all = service_revisions(now.service);
     if let Some(failed) = failed_revision(now) {
         // An earlier revision that somebody went back to is the newest, as if it had not failed.
@@ -341,7 +341,9 @@ mod tests {
     fn written(now: Option<&Service>, object: &Value) -> Service {
         let record = ObjectRecord {
             object: object.clone(),
-            history: now.map_or_else(History::default, |now| History::for_update(now, object)),
+            history: now.map_or_else(RevisionHistory::default, |now| {
+                RevisionHistory::for_update(now, object)
+            }),
             ..ObjectRecord::default()
         };
         let container = ContainerSpec {
@@ -494,7 +496,7 @@ mod tests {
             first_failure: "web.1 is failed".to_owned(),
             ..UpdateStatus::default()
         });
-        let all = all_revisions(&Workload::from_service(&service));
+        let all = revisions_including_failed(&Workload::from_service(&service));
         let all: Vec<(u64, u64)> = all.iter().map(|r| (r.number, r.version)).collect();
         assert_eq!(all, [(2, 57), (3, 64), (4, 50)]);
     }

@@ -29,7 +29,7 @@ const LAST_BYTES_MAX: usize = 64 << 20;
 
 /// Limits of a host.
 #[derive(Debug)]
-pub(super) struct Limits {
+pub(super) struct ApiLimits {
     /// Permits for list requests.
     lists: Semaphore,
     /// Permits for watches that reread their lists.
@@ -47,7 +47,7 @@ fn max_concurrent_reads() -> usize {
     (processors / 2).max(2)
 }
 
-impl Default for Limits {
+impl Default for ApiLimits {
     fn default() -> Self {
         Self {
             lists: Semaphore::new(LISTS_MAX),
@@ -60,7 +60,7 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl ApiLimits {
     /// Waits for the turn of a request to make its list, at most for `wait`.
     pub async fn acquire_list_permit(
         &self,
@@ -213,7 +213,7 @@ mod tests {
 
     #[tokio::test]
     async fn read_yields_for_as_long_as_it_ran() {
-        let limits = Limits::default();
+        let limits = ApiLimits::default();
         let read = Duration::from_millis(20);
         let mut turns = Vec::new();
         for _ in 0..max_concurrent_reads() {
@@ -235,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn list_is_rejected_if_it_waits_too_long() {
-        let limits = Limits::default();
+        let limits = ApiLimits::default();
         let others = limits.lists.try_acquire_many(8).unwrap();
         let refused = limits.acquire_list_permit(Duration::ZERO).await;
         let refused = refused.unwrap_err();

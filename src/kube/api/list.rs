@@ -47,14 +47,14 @@ pub(super) struct ListQuery {
 
 /// Page of a list.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Page {
+struct PageRequest {
     /// Maximum objects; `None`: all.
     limit: Option<u64>,
     /// World version of the first page, and the last object of the one before, by namespace and name.
     after: Option<(u64, String, String)>,
 }
 
-impl Page {
+impl PageRequest {
     fn from_request(call: &ApiRequest, kind: &Kind) -> Result<Self, StatusError> {
         let limit = call.integer_param("limit")?.filter(|limit| *limit > 0);
         let after = match call.query_param("continue") {
@@ -82,23 +82,23 @@ pub(super) async fn handle_list(
     target: &RequestTarget,
 ) -> ApiResult {
     let selected = ListQuery::from_request(call, target)?;
-    let mut page = Page::from_request(call, target.kind)?;
+    let mut page = PageRequest::from_request(call, target.kind)?;
     let (recent, limits) = (&router.list_cache, &router.limits);
     let body = if let Some((version, ..)) = page.after
         && let Some(first) = recent.cached_state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
-        let allowed = router.client().state_version().await;
+        let allowed = router.client().cluster_state_version().await;
         allowed.map_err(|e| to_api_error(&e))?;
         let _permit = limits.acquire_list_permit(QUEUE_TIMEOUT).await?;
         selected.encode_page(call, &first.1, &page)
     } else {
         // If the first page is no longer cached, later ones come from a fresh read, which has every object that
         // existed throughout. The version is read before queueing, because that fails without a quorum.
-        let version = router.client().state_version().await;
+        let version = router.client().cluster_state_version().await;
         let version = version.map_err(|e| to_object_api_error(e, target))?.version;
         let _permit = limits.acquire_list_permit(QUEUE_TIMEOUT).await?;
-        let state = selected.read_state(version, router.client()).await;
+        let state = selected.read_swarm_objects(version, router.client()).await;
         let state = state.map_err(|e| to_object_api_error(e, target))?;
         if page.limit.is_some() && cacheable_size(&state).is_none() {
             // Everything would be read again for each page.
@@ -142,7 +142,7 @@ impl ListQuery {
 
     /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
     /// has reached.
-    pub async fn read_state(&self, version: u64, client: &Client) -> Result<SwarmObjects> {
+    pub async fn read_swarm_objects(&self, version: u64, client: &Client) -> Result<SwarmObjects> {
         let (kind, name) = (self.kind.kind, self.name_filter());
         SwarmObjects::read_at_min_version(version, client, kind, &self.space, name).await
     }
@@ -194,7 +194,7 @@ impl ListQuery {
     }
 
     /// Returns the body of a page of the list, as a table if the client wants one.
-    fn encode_page(&self, call: &ApiRequest, state: &SwarmObjects, page: &Page) -> Vec<u8> {
+    fn encode_page(&self, call: &ApiRequest, state: &SwarmObjects, page: &PageRequest) -> Vec<u8> {
         let include = IncludeObject::parse(call.query_param("includeObject"));
         let mut list = if call.wants_table() {
             ListEncoder::for_table(self.kind, state.version, include, unix_now())
@@ -353,7 +353,7 @@ impl ListCache {
     }
 
     /// Returns the key of a selection among those of all clients.
-    fn client_key(&self, key: &str) -> String {
+    fn client_scoped_key(&self, key: &str) -> String {
         format!("{}\n{key}", self.client)
     }
 
@@ -376,7 +376,7 @@ impl ListCache {
     }
 
     fn insert(&self, key: &str, version: u64, size: usize, held: CachedList) {
-        let key = self.client_key(key);
+        let key = self.client_scoped_key(key);
         let mut lists = self.lists.lock();
         // The first one stays: a later one may have changes that the first client has not seen.
         let is_same = |other: &CacheEntry| other.key == key && other.version == version;
@@ -396,7 +396,7 @@ impl ListCache {
     }
 
     fn find(&self, key: &str, version: u64) -> Option<CachedList> {
-        let key = self.client_key(key);
+        let key = self.client_scoped_key(key);
         let is_wanted = |list: &&CacheEntry| list.key == key && list.version == version;
         let lists = self.lists.lock();
         lists.iter().find(is_wanted).map(|list| list.held.clone())

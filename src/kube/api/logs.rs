@@ -21,7 +21,7 @@ pub(super) async fn handle_pod_log(
     call: &ApiRequest,
     target: &RequestTarget,
 ) -> ApiResult {
-    let state = router.read_state(target).await?;
+    let state = router.read_swarm_objects(target).await?;
     let (workload, task) = view::find_pod(&state, target)?;
     let wanted = call.query_param("container");
     let task = if call.bool_param("previous") {

@@ -10,7 +10,7 @@ use skep_proto::v1::{ContainerSpec, EndpointSpec, PortConfig, ServiceSpec, TaskS
 use skep_proto::{Error, Result};
 
 /// Returns `now` with the changes from `before` to `after`.
-pub(super) fn merge_specs(
+pub(super) fn three_way_merge_specs(
     now: &ServiceSpec,
     before: &ServiceSpec,
     after: &ServiceSpec,
@@ -202,11 +202,11 @@ mod tests {
         task.container.as_mut().unwrap().image_id = "sha256:1".into();
         let before = spec("web:1", &["A=1", "GONE=1"], &[80]);
 
-        let same = merge_specs(&now, &before, &before).unwrap();
+        let same = three_way_merge_specs(&now, &before, &before).unwrap();
         assert_eq!(same, now);
 
         let after = spec("web:2", &["A=2", "B=1"], &[443]);
-        let got = merge_specs(&now, &before, &after).unwrap();
+        let got = three_way_merge_specs(&now, &before, &after).unwrap();
         let container = got.container().unwrap();
         assert_eq!(
             (container.image.as_str(), container.image_id.as_str()),
@@ -268,7 +268,7 @@ mod tests {
         };
         let now = with("proxy:1@sha256:1", "a");
         let image = |after: &ServiceSpec| {
-            let merged = merge_specs(&now, &with("proxy:1", "a"), after).unwrap();
+            let merged = three_way_merge_specs(&now, &with("proxy:1", "a"), after).unwrap();
             let task = merged.task.unwrap();
             task.container_named("proxy").unwrap().clone()
         };

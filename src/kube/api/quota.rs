@@ -110,7 +110,7 @@ pub(super) async fn sync_quota_to_grant(
     let mut warnings = Vec::new();
     if !is_dry_run {
         warnings = client.write(verb).await?.warnings;
-    } else if let Some(refused) = client.write_permission_error(verb).await? {
+    } else if let Some(refused) = client.write_denial_reason(verb).await? {
         return Err(refused);
     }
     let limits = new.into_iter().flat_map(hard_limits);

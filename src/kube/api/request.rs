@@ -74,12 +74,12 @@ impl ApiRequest {
             headers: head.headers,
             body: read_body(body, expects_continue).await?,
         };
-        call.check_options()?;
+        call.check_write_options()?;
         Ok(call)
     }
 
     /// Refuses options that nobody knows: with a misspelt dry run, a client would write.
-    fn check_options(&self) -> Result<(), StatusError> {
+    fn check_write_options(&self) -> Result<(), StatusError> {
         for (name, known) in [
             ("dryRun", &["All"][..]),
             ("fieldValidation", &["Ignore", "Strict", "Warn"]),

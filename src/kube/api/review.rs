@@ -53,14 +53,14 @@ pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> 
 async fn denial_reason(client: &Client, action: SwarmAction) -> Result<Option<String>> {
     let refused = match action {
         // Refuses a client whose context is revoked.
-        SwarmAction::Read => client.state_version().await.map(|_| None),
+        SwarmAction::Read => client.cluster_state_version().await.map(|_| None),
         SwarmAction::ReadSecret(verb) => {
-            let refused = client.write_permission_error(verb).await?;
+            let refused = client.write_denial_reason(verb).await?;
             let why = "Secrets can only be read by operators, and by deployers within their scope";
             return Ok(refused.map(|_| why.to_owned()));
         }
-        SwarmAction::Write(verb) => client.write_permission_error(verb).await,
-        SwarmAction::Reach(what) => client.container_access_error(what).await,
+        SwarmAction::Write(verb) => client.write_denial_reason(verb).await,
+        SwarmAction::Reach(what) => client.container_access_denial_reason(what).await,
     };
     Ok(refused?.map(|error| error.message))
 }

@@ -7,7 +7,7 @@ use skep_client::engine::Engine;
 use skep_proto::transport::{Caller, DelegatedCaller};
 use tonic::service::Routes;
 
-use super::limits::{CapacityPool, Limits, Reservation};
+use super::limits::{ApiLimits, CapacityPool, Reservation};
 use super::list::ListCache;
 use super::request::RequestTarget;
 use super::response::to_object_api_error;
@@ -23,7 +23,7 @@ pub struct Router {
     client: Arc<Client>,
     pub(super) engine: Engine,
     pub(super) list_cache: ListCache,
-    pub(super) limits: Arc<Limits>,
+    pub(super) limits: Arc<ApiLimits>,
     /// Identifies the client among those that share the limits.
     identity: String,
 }
@@ -81,7 +81,7 @@ impl Router {
     }
 
     /// Reads the part of the swarm that an object is made of.
-    pub(super) async fn read_state(
+    pub(super) async fn read_swarm_objects(
         &self,
         target: &RequestTarget,
     ) -> Result<SwarmObjects, StatusError> {

@@ -46,7 +46,7 @@ pub(super) struct SwarmObjects {
 
 /// Objects that are needed for a kind of Kubernetes' API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RequiredData {
+enum SwarmDataKind {
     Services,
     Tasks,
     Nodes,
@@ -56,8 +56,8 @@ enum RequiredData {
     Volumes,
 }
 
-fn required_data_for_kind(kind: &str) -> &'static [RequiredData] {
-    use RequiredData::{Load, Networks, Nodes, Services, Stored, Tasks, Volumes};
+fn required_data_for_kind(kind: &str) -> &'static [SwarmDataKind] {
+    use SwarmDataKind::{Load, Networks, Nodes, Services, Stored, Tasks, Volumes};
     match kind {
         "Node" => &[Nodes],
         "Namespace" | "ServiceAccount" => &[Services, Stored],
@@ -78,12 +78,12 @@ fn required_data_for_kind(kind: &str) -> &'static [RequiredData] {
 /// Returns the kinds of the swarm's objects whose changes may change those of a kind of Kubernetes'
 /// API.
 pub(super) fn backing_swarm_kinds(kind: &str) -> Vec<Kind> {
-    let needs = |need: RequiredData| required_data_for_kind(kind).contains(&need);
+    let needs = |need: SwarmDataKind| required_data_for_kind(kind).contains(&need);
     let sources = [
-        (needs(RequiredData::Services), Kind::Service),
-        (needs(RequiredData::Tasks), Kind::Task),
-        (needs(RequiredData::Stored), Kind::Config),
-        (needs(RequiredData::Volumes), Kind::Volume),
+        (needs(SwarmDataKind::Services), Kind::Service),
+        (needs(SwarmDataKind::Tasks), Kind::Task),
+        (needs(SwarmDataKind::Stored), Kind::Config),
+        (needs(SwarmDataKind::Volumes), Kind::Volume),
         // Others have only names of nodes.
         (kind == "Node", Kind::Node),
     ];
@@ -110,7 +110,7 @@ impl SwarmObjects {
     /// `name`, only what is needed for that object, as far as it can be told.
     pub async fn read(client: &Client, kind: &str, space: &str, name: &str) -> Result<Self> {
         // First, because what is read later may only be newer.
-        let version = client.state_version().await?.version;
+        let version = client.cluster_state_version().await?.version;
         Self::read_at_min_version(version, client, kind, space, name).await
     }
 
@@ -122,14 +122,14 @@ impl SwarmObjects {
         space: &str,
         name: &str,
     ) -> Result<Self> {
-        let needs = |need: RequiredData| required_data_for_kind(kind).contains(&need);
+        let needs = |need: SwarmDataKind| required_data_for_kind(kind).contains(&need);
         let read_at_ns = jiff::Timestamp::now().as_nanosecond();
         let mut state = Self {
             version,
             read_at_ns: i64::try_from(read_at_ns).unwrap_or(i64::MAX),
             ..Self::default()
         };
-        if needs(RequiredData::Services) {
+        if needs(SwarmDataKind::Services) {
             let is_named = !name.is_empty() && !space.is_empty();
             let is_one = is_named && WORKLOADS.contains(&kind);
             if is_one {
@@ -150,33 +150,33 @@ impl SwarmObjects {
                 });
             }
         }
-        if needs(RequiredData::Tasks) {
+        if needs(SwarmDataKind::Tasks) {
             for task in list_tasks(client, &state.services).await? {
                 let service = ServiceId::from(&task.service_id);
                 state.tasks.entry(service).or_default().push(task);
             }
         }
-        if needs(RequiredData::Nodes) {
+        if needs(SwarmDataKind::Nodes) {
             let nodes = client.nodes(Vec::new()).await?.into_iter();
             state.nodes = nodes.map(|node| (NodeId::from(node.id()), node)).collect();
         }
-        if needs(RequiredData::Volumes) {
+        if needs(SwarmDataKind::Volumes) {
             let records = client.volume_records().await?.into_iter();
             state.volumes = VolumeIndex::new(records, &state.nodes);
         }
-        if needs(RequiredData::Networks) {
+        if needs(SwarmDataKind::Networks) {
             let networks = client.networks(Vec::new()).await?;
             let ingress = networks.iter().find(|network| network.is_ingress());
             state.ingress = ingress.map(Network::id).unwrap_or_default().to_owned();
         }
-        if needs(RequiredData::Load) {
+        if needs(SwarmDataKind::Load) {
             let request = LoadRequest {
-                without_tasks: !needs(RequiredData::Tasks),
+                without_tasks: !needs(SwarmDataKind::Tasks),
                 ..LoadRequest::default()
             };
             state.load = client.resource_usage(request).await?;
         }
-        if needs(RequiredData::Stored) {
+        if needs(SwarmDataKind::Stored) {
             state.stored = state.read_stored_objects(client, kind, space, name).await?;
         }
         if kind == quota::KIND && !state.stored.is_empty() {

@@ -21,7 +21,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::history::History;
+use super::history::RevisionHistory;
 use super::workload::get_pod_template;
 use crate::import::claim::VolumeSourcesBySubPath;
 use crate::json::set_field;
@@ -44,7 +44,7 @@ pub(super) struct ObjectRecord {
     /// By the manager's name, for server-side apply.
     pub applied: Map<String, Value>,
     /// Earlier templates of a workload.
-    pub history: History,
+    pub history: RevisionHistory,
     /// Template that a paused Deployment gets when it is resumed; null if none waits.
     pub waiting: Value,
     /// Volumes of a claim, or of the claims of a template.
@@ -63,7 +63,7 @@ impl ObjectRecord {
     /// Parses a stored record; `None` if it is not one.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut stored: Value = serde_json::from_slice(text).ok()?;
-        let history = History::parse(&stored);
+        let history = RevisionHistory::parse(&stored);
         let fields = stored.as_object_mut()?;
         let object = fields.remove("object")?;
         let applied = match fields.remove("applied") {
@@ -117,7 +117,7 @@ pub(super) struct StoredObject {
 }
 
 /// Returns the name of an object's config. A hash, because names of configs are shorter.
-fn config_name(kind: &str, space: &str, name: &str) -> String {
+fn config_name_for_object(kind: &str, space: &str, name: &str) -> String {
     let whole = format!("{kind}/{space}/{name}");
     let hash = ring::digest::digest(&ring::digest::SHA256, whole.as_bytes());
     let bytes = hash.as_ref().iter().take(20);
@@ -147,7 +147,7 @@ fn to_kube_object(object: object::Object) -> Option<KubeObject> {
 }
 
 /// Lists objects without their records.
-async fn list_keys(
+async fn list_without_records(
     client: &Client,
     kind: Option<&str>,
     namespace: Option<&str>,
@@ -166,7 +166,8 @@ async fn list_keys(
 /// Reads the records of listed objects.
 async fn read_records(client: &Client, listed: Vec<KubeObject>) -> Result<Vec<StoredObject>> {
     let listed = listed.into_iter();
-    let read = listed.map(|object| async move { read_config(client, object.id()).await });
+    let read =
+        listed.map(|object| async move { read_object_from_config(client, object.id()).await });
     let read = stream::iter(read).buffered(READS_MAX);
     read.try_filter_map(|kept| async move { Ok(kept) })
         .try_collect()
@@ -174,7 +175,7 @@ async fn read_records(client: &Client, listed: Vec<KubeObject>) -> Result<Vec<St
 }
 
 /// Reads the object of a config; `None` if it does not exist, or not any more.
-async fn read_config(client: &Client, reference: &str) -> Result<Option<StoredObject>> {
+async fn read_object_from_config(client: &Client, reference: &str) -> Result<Option<StoredObject>> {
     match client.get(Kind::Config, reference).await {
         Ok(found) => Ok(found.object.and_then(object_from_config)),
         Err(error) if error.code() == Code::NotFound => Ok(None),
@@ -188,7 +189,7 @@ pub(super) async fn list_objects(
     kind: Option<&str>,
     space: Option<&str>,
 ) -> Result<Vec<StoredObject>> {
-    read_records(client, list_keys(client, kind, space).await?).await
+    read_records(client, list_without_records(client, kind, space).await?).await
 }
 
 /// Like [`list_objects`] for one namespace, but of objects other than `whole` there are only the name and the
@@ -200,9 +201,9 @@ pub(super) async fn list_object_summaries(
     whole: &str,
 ) -> Result<Vec<StoredObject>> {
     let (mut all, mut unread) = (Vec::new(), Vec::new());
-    for listed in list_keys(client, Some(kind), Some(space)).await? {
+    for listed in list_without_records(client, Some(kind), Some(space)).await? {
         let is_in_place =
-            |name: &str| backing_config_name(&listed) == config_name(kind, space, name);
+            |name: &str| backing_config_name(&listed) == config_name_for_object(kind, space, name);
         let name = listed.name.as_deref();
         match name.filter(|name| *name != whole && is_in_place(name)) {
             None => unread.push(listed),
@@ -231,12 +232,12 @@ pub(super) async fn get_object(
     space: &str,
     name: &str,
 ) -> Result<Option<StoredObject>> {
-    read_config(client, &config_name(kind, space, name)).await
+    read_object_from_config(client, &config_name_for_object(kind, space, name)).await
 }
 
 /// Reads the objects of a namespace that may concern one of these workloads. Of the others, such as
 /// helm's large secrets, there may be many.
-pub(super) async fn related_objects(
+pub(super) async fn read_objects_for_workloads(
     client: &Client,
     space: &str,
     workloads: &[&Value],
@@ -249,9 +250,9 @@ pub(super) async fn related_objects(
     let named = ["ConfigMap", "Secret"];
     let names = words
         .iter()
-        .flat_map(|word| named.map(|kind| config_name(kind, space, word)));
+        .flat_map(|word| named.map(|kind| config_name_for_object(kind, space, word)));
     let names: BTreeSet<String> = names.collect();
-    let mut listed = list_keys(client, None, Some(space)).await?;
+    let mut listed = list_without_records(client, None, Some(space)).await?;
     listed.retain(|object| match object.kind.as_str() {
         "ConfigMap" | "Secret" => names.contains(backing_config_name(object)),
         kind => RELATED_KINDS.contains(&kind),
@@ -278,7 +279,8 @@ fn object_from_config(config: object::Object) -> Option<StoredObject> {
     record.volumes = claim_volume_sources(&stored);
     let key = object_key_from_json(&record.object);
     let is_consistent = stored.key().is_same_object(key)
-        && backing_config_name(&stored) == config_name(key.kind, key.namespace, key.name);
+        && backing_config_name(&stored)
+            == config_name_for_object(key.kind, key.namespace, key.name);
     is_consistent.then(|| StoredObject {
         record,
         meta: stored.meta().clone(),
@@ -294,7 +296,7 @@ pub(super) async fn save_object(
     let key = object_key_from_json(&record.object);
     let volumes = (!record.volumes.is_empty()).then(|| json!(record.volumes).to_string());
     let spec = FileSpec {
-        name: config_name(key.kind, key.namespace, key.name),
+        name: config_name_for_object(key.kind, key.namespace, key.name),
         data: record.serialize().into_bytes(),
         ..label_form::config_spec_for_kube_key(key, volumes)
     };
@@ -368,7 +370,7 @@ mod tests {
             let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
             object::Object::Config(Config {
                 spec: Some(FileSpec {
-                    name: config_name("Secret", "bank", place),
+                    name: config_name_for_object("Secret", "bank", place),
                     labels: labels.collect(),
                     data: record.serialize().into_bytes(),
                     ..FileSpec::default()
@@ -386,11 +388,11 @@ mod tests {
 
     #[test]
     fn the_longest_name_fits_a_config() {
-        let name = config_name("Service", &"n".repeat(63), &"s".repeat(253));
+        let name = config_name_for_object("Service", &"n".repeat(63), &"s".repeat(253));
         assert!(name.len() <= 64, "{name}");
         assert_ne!(
-            config_name("Service", "a", "b"),
-            config_name("Secret", "a", "b")
+            config_name_for_object("Service", "a", "b"),
+            config_name_for_object("Secret", "a", "b")
         );
     }
 }

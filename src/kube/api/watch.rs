@@ -170,7 +170,7 @@ impl Watch {
                 while let Some(Ok(Some(_))) = self.events.message().now_or_never() {}
             }
             // Before the turn, because it fails without a quorum.
-            let version = self.router.client().state_version().await?.version;
+            let version = self.router.client().cluster_state_version().await?.version;
             let is_polled = self.sources.contains(&Kind::Volume);
             if is_polled && self.version.replace(version) == Some(version) {
                 self.next_change = Some(Instant::now() + POLL);
@@ -180,7 +180,7 @@ impl Watch {
             let Ok(permit) = timeout_at(self.end, limits.acquire_read_permit()).await else {
                 return Ok(None);
             };
-            let lines = self.read_changes(version).await?;
+            let lines = self.relist_and_encode_changes(version).await?;
             permit.release();
             if is_polled {
                 self.next_change = Some(Instant::now() + POLL);
@@ -197,10 +197,10 @@ impl Watch {
     }
 
     /// Reads the list of a World that had this version at least, and returns what has changed.
-    async fn read_changes(&mut self, version: u64) -> Result<Bytes> {
+    async fn relist_and_encode_changes(&mut self, version: u64) -> Result<Bytes> {
         let began = Instant::now();
         let client = self.router.client();
-        let state = self.selected.read_state(version, client).await?;
+        let state = self.selected.read_swarm_objects(version, client).await?;
         self.next_change = next_pod_available_time(self.selected.kind.kind, &state).map(|at_ns| {
             let left = to_duration(at_ns.saturating_sub(state.read_at_ns));
             Instant::now() + left.min(DURATION_MAX)

@@ -159,7 +159,7 @@ enum VolumeNameSuffix {
     EachPod,
 }
 
-fn split_suffix(source: &str) -> (String, VolumeNameSuffix) {
+fn split_volume_name_suffix(source: &str) -> (String, VolumeNameSuffix) {
     let of_pods = source.strip_suffix(SLOT).or(source.strip_suffix(INDEX));
     let (stem, end) = match (
         of_pods.and_then(|s| s.strip_suffix('-')),
@@ -199,7 +199,10 @@ impl ClaimBindings {
         sources
             .entry(folder.into())
             .or_insert_with(|| source.into());
-        let owners = self.owners.entry(split_suffix(source)).or_default();
+        let owners = self
+            .owners
+            .entry(split_volume_name_suffix(source))
+            .or_default();
         owners.insert(owner.clone());
         if let VolumeOwner::Template { .. } = owner {
             let first = self.templates.entry(owner.name());
@@ -213,7 +216,7 @@ impl ClaimBindings {
     }
 
     /// Returns what was recorded for an owner itself.
-    pub fn recorded_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
+    pub fn recorded_volume_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
         self.sources.get(owner).cloned().unwrap_or_default()
     }
 
@@ -224,14 +227,14 @@ impl ClaimBindings {
     }
 
     /// Returns the sources that an owner's mounts get: for a claim of a StatefulSet, its pod's volumes.
-    pub fn effective_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
+    pub fn effective_volume_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
         let VolumeOwner::Claim(claim) = owner else {
-            return self.recorded_sources(owner);
+            return self.recorded_volume_sources(owner);
         };
         let Some((template, ordinal)) = self.template_for_claim(claim) else {
-            return self.recorded_sources(owner);
+            return self.recorded_volume_sources(owner);
         };
-        let sources = self.recorded_sources(template).into_iter();
+        let sources = self.recorded_volume_sources(template).into_iter();
         let volumes = sources.map(|(folder, source)| (folder, volume_name(&source, ordinal)));
         volumes.collect()
     }
@@ -239,7 +242,7 @@ impl ClaimBindings {
     /// Returns another owner that has a volume of this source.
     pub fn conflicting_owner(&self, owner: &VolumeOwner, source: &str) -> Option<&VolumeOwner> {
         use VolumeNameSuffix::{EachPod, Number, Plain};
-        let (stem, end) = split_suffix(source);
+        let (stem, end) = split_volume_name_suffix(source);
         let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
         let overlapping = match end {
             Plain => vec![between(end, end)],
@@ -254,7 +257,7 @@ impl ClaimBindings {
     /// over the volumes of claims with its name for which `is_used` holds: `None` if no source names
     /// all of these.
     pub fn bind(&mut self, owner: &VolumeOwner, is_used: impl Fn(&str) -> bool) -> Option<String> {
-        self.effective_sources(owner)
+        self.effective_volume_sources(owner)
             .remove("")
             .or_else(|| self.bind_dedicated_volume(owner, is_used))
     }
@@ -265,7 +268,7 @@ impl ClaimBindings {
         owner: &VolumeOwner,
         is_used: impl Fn(&str) -> bool,
     ) -> Option<String> {
-        if let Some(source) = self.recorded_sources(owner).remove("") {
+        if let Some(source) = self.recorded_volume_sources(owner).remove("") {
             return Some(source);
         }
         let mut used = self.claims_matching_template(owner);

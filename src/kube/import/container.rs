@@ -49,7 +49,7 @@ impl Importer {
         };
         spec.command = words(&container.command)?;
         spec.args = words(&container.args)?;
-        spec.env = environment.to_lines();
+        spec.env = environment.to_env_entries();
         self.stack
             .containers
             .insert(key.to_owned(), environment.deploy_time_variables());
@@ -197,10 +197,11 @@ impl Importer {
             named.map_or_else(|| word.parse().ok(), |p| Some(*p.container_port))
         };
         let test_of = |probe: &Probe| match (&probe.exec, &probe.http_get, &probe.tcp_socket) {
-            (Some(exec), ..) => Some(probe::exec_check(&exec.command)),
-            (_, Some(get), _) => port(&get.port)
-                .map(|port| probe::http_check(non_empty_or(&get.scheme, "http"), port, &get.path)),
-            (_, _, Some(socket)) => port(&socket.port).map(probe::tcp_check),
+            (Some(exec), ..) => Some(probe::exec_health_check(&exec.command)),
+            (_, Some(get), _) => port(&get.port).map(|port| {
+                probe::http_health_check(non_empty_or(&get.scheme, "http"), port, &get.path)
+            }),
+            (_, _, Some(socket)) => port(&socket.port).map(probe::tcp_health_check),
             _ => None,
         };
         let test = test_of(probe);

@@ -91,7 +91,7 @@ impl ConfigMapSecretStore {
 /// Returns a name for the file of one key that no other key in the namespace gets, or `None` if
 /// `OBJECT-KEY` is such a name. `db` with `admin-password` and `db-admin` with `password` both get a
 /// hash, so that neither inherits the file that earlier versions shared between them.
-pub fn unique_file_name(space: &str, object: &str, key: &str) -> Option<String> {
+pub fn hashed_name_if_ambiguous(space: &str, object: &str, key: &str) -> Option<String> {
     let plain = format!("{object}-{key}");
     // Names of secrets and configs ignore case.
     if plain.matches('-').count() == 1 && units::sanitize_name(&plain) == plain.to_ascii_lowercase()
@@ -130,7 +130,7 @@ mod tests {
         ];
         let mut names = BTreeSet::new();
         for (object, key) in objects.iter().flat_map(|o| keys.map(|k| (o, k))) {
-            let name = unique_file_name("a-long-namespace", object, key)
+            let name = hashed_name_if_ambiguous("a-long-namespace", object, key)
                 .unwrap_or(format!("{object}-{key}"));
             assert!(
                 "a-long-namespace_".len() + name.len() <= FILE_NAME_LEN_MAX,

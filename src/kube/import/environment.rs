@@ -16,7 +16,7 @@ use crate::json::non_empty_or;
 
 /// Value of a variable.
 #[derive(Debug, Clone)]
-struct Variable {
+struct EnvValue {
     /// Form in a spec, which is a Go template.
     value: String,
     /// Form in a stack file, which may also refer to variables that are set on deploy.
@@ -25,7 +25,7 @@ struct Variable {
     plain: Option<String>,
 }
 
-impl Variable {
+impl EnvValue {
     fn from_literal(text: &str) -> Self {
         Self {
             plain: Some(text.to_owned()),
@@ -46,7 +46,7 @@ impl Variable {
 /// Environment variables; each may refer to those defined before it.
 #[derive(Debug)]
 pub struct Environment<'a> {
-    known: BTreeMap<String, Variable>,
+    known: BTreeMap<String, EnvValue>,
     budget: &'a ByteBudget<'a>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the variables as `NAME=value`.
-    pub fn to_lines(&self) -> Vec<String> {
+    pub fn to_env_entries(&self) -> Vec<String> {
         let known = self.known.iter();
         known
             .map(|(name, v)| format!("{name}={}", v.value))
@@ -97,18 +97,18 @@ impl<'a> Environment<'a> {
         Ok((out, unknown))
     }
 
-    fn set(&mut self, name: &str, value: Variable) {
+    fn set(&mut self, name: &str, value: EnvValue) {
         self.known.insert(name.to_owned(), value);
     }
 
-    fn expand_value(&self, text: &str) -> Result<Variable> {
-        let mut made = Variable::from_literal("");
+    fn expand_value(&self, text: &str) -> Result<EnvValue> {
+        let mut made = EnvValue::from_literal("");
         for piece in split_variable_references(text) {
             let next = match &piece {
-                ValueSegment::Text(text) => Cow::Owned(Variable::from_literal(text)),
+                ValueSegment::Text(text) => Cow::Owned(EnvValue::from_literal(text)),
                 ValueSegment::Name(name) => match self.known.get(name) {
                     Some(value) => Cow::Borrowed(value),
-                    None => Cow::Owned(Variable::from_literal(&format!("$({name})"))),
+                    None => Cow::Owned(EnvValue::from_literal(&format!("$({name})"))),
                 },
             };
             self.budget.consume(next.text.as_str().len())?;
@@ -214,7 +214,7 @@ impl Importer {
                 let length = from.prefix.len() + key.len() + value.len();
                 into.budget.consume(length)?;
                 let name = format!("{}{key}", from.prefix);
-                let value = Variable::from_literal(&String::from_utf8_lossy(value));
+                let value = EnvValue::from_literal(&String::from_utf8_lossy(value));
                 into.set(&name, value);
             }
             self.warn_secret_in_env(who, kind);
@@ -228,7 +228,7 @@ impl Importer {
         pod: &Meta,
         name: &str,
         from: &Source,
-    ) -> Option<Variable> {
+    ) -> Option<EnvValue> {
         if let Some(field) = &from.field_ref {
             let made = resolve_field_ref(pod, &field.field_path);
             if made.is_none() {
@@ -248,7 +248,7 @@ impl Importer {
         let contents = self.data_objects.get(kind, &key.name);
         let found = contents.as_ref().and_then(|c| c.get(&*key.key));
         if let Some(value) = found {
-            let value = Variable::from_literal(&String::from_utf8_lossy(value));
+            let value = EnvValue::from_literal(&String::from_utf8_lossy(value));
             self.warn_secret_in_env(who, kind);
             return Some(value);
         }
@@ -264,9 +264,9 @@ impl Importer {
             text.as_str()
         );
         self.remarks.add(who, remark);
-        Some(Variable {
+        Some(EnvValue {
             text,
-            ..Variable::from_template("")
+            ..EnvValue::from_template("")
         })
     }
 
@@ -280,9 +280,9 @@ impl Importer {
 }
 
 /// Resolves a field reference of the downward API.
-fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
+fn resolve_field_ref(pod: &Meta, path: &str) -> Option<EnvValue> {
     let get =
-        |words: &StringMap, key: &str| words.get(key).map(|value| Variable::from_literal(value));
+        |words: &StringMap, key: &str| words.get(key).map(|value| EnvValue::from_literal(value));
     let keyed = |scope: &str| path.strip_prefix(scope)?.strip_suffix("']");
     if let Some(key) = keyed("metadata.labels['") {
         return get(&pod.labels, key);
@@ -291,10 +291,10 @@ fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
         return get(&pod.annotations, key);
     }
     Some(match path {
-        "metadata.name" => Variable::from_template("{{.Task.Name}}"),
-        "metadata.uid" => Variable::from_template("{{.Task.ID}}"),
-        "spec.nodeName" => Variable::from_template("{{.Node.Hostname}}"),
-        "metadata.namespace" => Variable::from_literal(non_empty_or(&pod.namespace, "default")),
+        "metadata.name" => EnvValue::from_template("{{.Task.Name}}"),
+        "metadata.uid" => EnvValue::from_template("{{.Task.ID}}"),
+        "spec.nodeName" => EnvValue::from_template("{{.Node.Hostname}}"),
+        "metadata.namespace" => EnvValue::from_literal(non_empty_or(&pod.namespace, "default")),
         _ => return None,
     })
 }
@@ -308,11 +308,11 @@ mod tests {
         let budget = ByteBudget::new("Pod p");
         let mut environment = Environment::new(&budget);
         environment.set("A", environment.expand_value("one").unwrap());
-        environment.set("ID", Variable::from_template("{{.Task.ID}}"));
+        environment.set("ID", EnvValue::from_template("{{.Task.ID}}"));
         let value = environment.expand_value("$(A)/$$(A)/$(NO)/$5 {{x}} $(ID)");
         environment.set("B", value.unwrap());
         assert_eq!(
-            environment.to_lines()[1],
+            environment.to_env_entries()[1],
             "B=one/$(A)/$(NO)/$5 {{\"{{\"}}x}} {{.Task.ID}}"
         );
         let (word, unknown) = environment

@@ -70,7 +70,7 @@ struct Importer {
     remarks: ImportWarnings,
     /// First value that no service can run with.
     invalid: Option<Error>,
-    objects: read::ObjectReader,
+    objects: read::KeyTrackingReader,
     data_objects: ConfigMapSecretStore,
     /// Whether the stack has other parts, whose names this import cannot see.
     is_partial: bool,
@@ -86,7 +86,7 @@ struct Importer {
     /// Where a port of a service's address leads, by the service and the port with its protocol.
     port_mappings: BTreeMap<(String, String), String>,
     /// Service that has each published port; `None` until all workloads are converted.
-    published: Option<service::PortOwners>,
+    published: Option<service::ServicesByPublishedPort>,
 }
 
 /// Converts a manifest to a stack.
@@ -111,7 +111,7 @@ pub fn import(manifest: &str) -> Result<ImportOutput> {
 }
 
 /// Converts one workload, with the objects around it, to a part of its namespace's stack file.
-pub fn import_for_api(objects: Vec<Value>) -> Result<ImportOutput> {
+pub fn import_single_workload(objects: Vec<Value>) -> Result<ImportOutput> {
     convert(true, objects).map(Importer::into_result)
 }
 
@@ -210,7 +210,7 @@ impl Importer {
         match kind {
             "ConfigMap" | "Secret" => {
                 let data: types::Data = self.objects.read(object, &who)?;
-                self.report_metadata(&who, &data.metadata);
+                self.report_non_workload_metadata(&who, &data.metadata);
                 self.data_objects.insert(kind, &who, data)?;
             }
             "Pod" => {
@@ -230,17 +230,17 @@ impl Importer {
             }
             "Service" => {
                 let service: types::Service = self.objects.read(object, &who)?;
-                self.report_metadata(&who, &service.metadata);
+                self.report_non_workload_metadata(&who, &service.metadata);
                 self.convert_service(&who, &service);
             }
             "HorizontalPodAutoscaler" => {
                 let autoscaler: types::Autoscaler = self.objects.read(object, &who)?;
-                self.report_metadata(&who, &autoscaler.metadata);
+                self.report_non_workload_metadata(&who, &autoscaler.metadata);
                 self.convert_autoscaler(&who, &autoscaler);
             }
             "PodDisruptionBudget" => {
                 let budget: types::Budget = self.objects.read(object, &who)?;
-                self.report_metadata(&who, &budget.metadata);
+                self.report_non_workload_metadata(&who, &budget.metadata);
                 self.convert_disruption_budget(&who, &budget);
             }
             "PersistentVolumeClaim" => {
@@ -277,13 +277,13 @@ impl Importer {
     }
 
     /// Handles the metadata of an object that is no workload: its labels have no effect.
-    fn report_metadata(&mut self, who: &str, meta: &Meta) {
+    fn report_non_workload_metadata(&mut self, who: &str, meta: &Meta) {
         meta.labels.mark_handled();
-        self.report_annotations(who, meta);
+        self.report_ignored_annotations(who, meta);
     }
 
     /// Reports annotations that are left out, because some of them configure a controller.
-    fn report_annotations(&mut self, who: &str, meta: &Meta) {
+    fn report_ignored_annotations(&mut self, who: &str, meta: &Meta) {
         meta.annotations.mark_handled();
         let own = |key: &str| {
             let domain = key.split('/').next().unwrap_or_default();

@@ -41,7 +41,7 @@ impl Importer {
         claims: &[&str],
     ) -> Result<String> {
         let spec = &pod.spec;
-        self.report_annotations(who, &pod.metadata);
+        self.report_ignored_annotations(who, &pod.metadata);
         let main = units::unique_sanitized_name(&self.stack.containers, name);
         let mut base = self.pod_level_container_spec(who, pod);
         service.task().placement = Some(self.convert_placement(who, pod, &main));

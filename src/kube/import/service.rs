@@ -22,11 +22,11 @@ const CPU_DEFAULT: u32 = 80;
 const NAMED_MAX: usize = 10;
 
 /// Services by the ports that they publish: number and protocol.
-pub type PortOwners = BTreeMap<(u32, String), String>;
+pub type ServicesByPublishedPort = BTreeMap<(u32, String), String>;
 
 /// Returns who publishes each port. If several do, it is the first by name.
-fn port_owners(stack: &ImportedStack) -> PortOwners {
-    let mut owners = PortOwners::new();
+fn services_by_published_port(stack: &ImportedStack) -> ServicesByPublishedPort {
+    let mut owners = ServicesByPublishedPort::new();
     for (name, service) in stack.services.iter().rev() {
         for port in service.spec.endpoint.iter().flat_map(|e| &e.ports) {
             let place = (port.published_port, port.protocol().word().to_owned());
@@ -124,7 +124,7 @@ impl Importer {
         }
         self.add_alias(who, name, &target);
         for (number, port) in ports {
-            self.map_port(who, &target, number, port);
+            self.add_vip_port_mapping(who, &target, number, port);
             self.publish_port(who, &target, number, port, &spec.kind);
         }
     }
@@ -152,7 +152,7 @@ impl Importer {
     }
 
     /// Has a port of the service's address lead to another port of the container.
-    fn map_port(&mut self, who: &str, target: &str, number: u16, port: &ServicePort) {
+    fn add_vip_port_mapping(&mut self, who: &str, target: &str, number: u16, port: &ServicePort) {
         let wanted = *port.port;
         let Some(service) = self.stack.services.get_mut(target) else {
             return;
@@ -222,7 +222,7 @@ impl Importer {
         }
         let taken = self
             .published
-            .get_or_insert_with(|| port_owners(&self.stack));
+            .get_or_insert_with(|| services_by_published_port(&self.stack));
         let place = (u32::from(published), normalize_protocol(&port.protocol));
         if let Some(other) = taken.get(&place).filter(|_| published > 0) {
             let text = format!(

@@ -1,9 +1,11 @@
 //! Kubernetes keys without an equivalent in a stack: which of them can be ignored, and advice for
 //! the others.
 
-use skep_compose::import::read::{UnsupportedKey, ignore_key_silently, ignore_key_with_warning};
+use skep_compose::import::read::{
+    UnsupportedKeyRule, ignore_key_silently, ignore_key_with_warning,
+};
 
-pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+pub const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
     ignore_key_silently("apiVersion", "*"),
     ignore_key_silently("kind", "*"),
     // Metadata that the cluster generates.
@@ -25,7 +27,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     // Fields of workloads.
     ignore_key_silently("spec.selector", "*"),
-    UnsupportedKey {
+    UnsupportedKeyRule {
         key: "revisionHistoryLimit",
         usual: "10",
         why: "a service can only roll back to its previous spec",
@@ -36,7 +38,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ignore_key_silently("podReplacementPolicy", "*"),
     ignore_key_silently("manualSelector", "*"),
     ignore_key_silently("serviceName", "*"),
-    UnsupportedKey {
+    UnsupportedKeyRule {
         key: "spec.suspend",
         usual: "false",
         why: "use skep service stop NAME to suspend a job",
@@ -63,7 +65,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
         "volumes are kept until deleted with skep volume rm",
     ),
     // Fields of pods.
-    UnsupportedKey {
+    UnsupportedKeyRule {
         key: "dnsPolicy",
         usual: "ClusterFirst",
         why: "names are asked of the swarm, then of the node's resolver",
@@ -71,7 +73,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ignore_key_silently("schedulerName", "default-scheduler"),
     ignore_key_silently("enableServiceLinks", "*"),
     ignore_key_silently("serviceAccount", "*"),
-    UnsupportedKey {
+    UnsupportedKeyRule {
         key: "serviceAccountName",
         usual: "default",
         why: "tasks are given no access to the swarm that an account would be for",
@@ -140,7 +142,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ignore_key_silently("allocateLoadBalancerNodePorts", "*"),
     ignore_key_silently("healthCheckNodePort", "*"),
     ignore_key_silently("appProtocol", "*"),
-    UnsupportedKey {
+    UnsupportedKeyRule {
         key: "sessionAffinity",
         usual: "None",
         why: "each connection from a client may reach a different task",

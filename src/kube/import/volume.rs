@@ -312,14 +312,14 @@ impl Importer {
                 made
             }
         } else {
-            return self.mount_files(context, mount, volume, spec);
+            return self.mount_config_maps_and_secrets(context, mount, volume, spec);
         };
         spec.mounts.push(made);
         Ok(())
     }
 
     /// Mounts ConfigMaps and Secrets, as one file per key.
-    fn mount_files(
+    fn mount_config_maps_and_secrets(
         &mut self,
         context: &PodContext<'_>,
         mount: &VolumeMount,
@@ -404,7 +404,7 @@ impl Importer {
             self.remarks.add(who, text);
         }
         for item in items {
-            let Some(target) = file_target(mount, &item.path) else {
+            let Some(target) = file_path_in_container(mount, &item.path) else {
                 continue;
             };
             let Some(data) = contents.get(&*item.key) else {
@@ -444,7 +444,8 @@ impl Importer {
         };
         let text = std::str::from_utf8(data).ok();
         let stored = text.map(|text| if text.is_empty() { "\n" } else { text });
-        let unique = data::unique_file_name(self.space.as_deref().unwrap_or_default(), object, key);
+        let unique =
+            data::hashed_name_if_ambiguous(self.space.as_deref().unwrap_or_default(), object, key);
         // Operators create the files that are no text themselves, by their plain names.
         let name = match (unique.filter(|_| self.is_partial), stored) {
             (Some(name), Some(stored)) => {
@@ -483,7 +484,7 @@ fn join_path(path: &str, folder: &str) -> String {
 }
 
 /// Returns a file's path in the container; `None` if the mount's `subPath` excludes it.
-fn file_target(mount: &VolumeMount, path: &str) -> Option<String> {
+fn file_path_in_container(mount: &VolumeMount, path: &str) -> Option<String> {
     let at = mount.mount_path.trim_end_matches('/');
     let below = match mount_sub_path(mount) {
         "" => path,

@@ -20,7 +20,7 @@ impl Importer {
         who: &str,
         workload: Workload,
     ) -> Result<()> {
-        self.report_annotations(who, &workload.metadata);
+        self.report_ignored_annotations(who, &workload.metadata);
         let (meta, mut spec) = (workload.metadata, workload.spec);
         let mut service = ImportedService::default();
         if let Some(job) = spec.job_template.take() {

@@ -23,7 +23,7 @@ struct PatchBudget {
 }
 
 impl PatchBudget {
-    fn count_copied_bytes(&mut self, value: &Value) -> Result<(), PatchError> {
+    fn charge_copied_bytes(&mut self, value: &Value) -> Result<(), PatchError> {
         self.carried_bytes += value.to_string().len();
         if self.carried_bytes > CARRIED_BYTES_MAX {
             return Err(PatchError(format!(
@@ -34,7 +34,7 @@ impl PatchBudget {
         Ok(())
     }
 
-    fn count_shifted_items(&mut self, path: &str, items: usize) -> Result<(), PatchError> {
+    fn charge_shifted_items(&mut self, path: &str, items: usize) -> Result<(), PatchError> {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
             return Err(PatchError(format!(
@@ -91,12 +91,12 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), PatchError> {
                     return Err(PatchError(format!("{from} cannot be moved into itself")));
                 }
                 let moved = remove_at_path(target, from, &mut used)?;
-                used.count_copied_bytes(&moved)?;
+                used.charge_copied_bytes(&moved)?;
                 add_at_path(target, path, moved, &mut used)?;
             }
             "copy" => {
                 let value = value_at_path_mut(target, need("from")?)?.clone();
-                used.count_copied_bytes(&value)?;
+                used.charge_copied_bytes(&value)?;
                 add_at_path(target, path, value, &mut used)?;
             }
             other => {
@@ -129,7 +129,7 @@ fn check_depth(path: &str, value: &Value) -> Result<(), PatchError> {
 }
 
 /// Splits a path into the parent and the decoded last part.
-fn split_parent<'a>(
+fn resolve_parent_and_key<'a>(
     target: &'a mut Value,
     path: &str,
 ) -> Result<Option<(&'a mut Value, String)>, PatchError> {
@@ -148,7 +148,7 @@ fn add_at_path(
     used: &mut PatchBudget,
 ) -> Result<(), PatchError> {
     check_depth(path, &value)?;
-    match split_parent(target, path)? {
+    match resolve_parent_and_key(target, path)? {
         None => *target = value,
         Some((Value::Object(fields), last)) => drop(fields.insert(last, value)),
         Some((Value::Array(items), last)) => {
@@ -157,7 +157,7 @@ fn add_at_path(
                 number => number.parse().map_err(|_| path_not_found(path))?,
             };
             let behind = items.len().checked_sub(at);
-            used.count_shifted_items(path, behind.ok_or_else(|| path_not_found(path))?)?;
+            used.charge_shifted_items(path, behind.ok_or_else(|| path_not_found(path))?)?;
             items.insert(at, value);
         }
         Some(_) => return Err(path_not_found(path)),
@@ -170,14 +170,14 @@ fn remove_at_path(
     path: &str,
     used: &mut PatchBudget,
 ) -> Result<Value, PatchError> {
-    match split_parent(target, path)? {
+    match resolve_parent_and_key(target, path)? {
         None => Ok(target.take()),
         Some((Value::Object(fields), last)) => {
             fields.remove(&last).ok_or_else(|| path_not_found(path))
         }
         Some((Value::Array(items), last)) => match last.parse() {
             Ok(at) if at < items.len() => {
-                used.count_shifted_items(path, items.len() - at)?;
+                used.charge_shifted_items(path, items.len() - at)?;
                 Ok(items.remove(at))
             }
             _ => Err(path_not_found(path)),

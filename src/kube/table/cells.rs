@@ -20,7 +20,7 @@ pub(super) fn array_len_at(object: &Value, pointer: &str) -> usize {
 }
 
 /// Returns a number or a percentage, or `N/A`.
-pub(super) fn format_amount(object: &Value, pointer: &str) -> String {
+pub(super) fn format_int_or_percent(object: &Value, pointer: &str) -> String {
     match lookup_pointer(object, pointer) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(number)) => number.to_string(),
@@ -43,7 +43,7 @@ pub(super) fn ready_replicas(object: &Value) -> String {
 }
 
 /// Returns a map as `a=b,c=d`, or `<none>`.
-pub(super) fn format_pairs(object: &Value, pointer: &str) -> String {
+pub(super) fn format_key_value_pairs(object: &Value, pointer: &str) -> String {
     let pair = |(key, value): (&String, &Value)| format!("{key}={}", str_at(value, ""));
     join_or_none(fields_at(object, pointer).map(pair), ",")
 }

@@ -12,7 +12,7 @@ use crate::volumes::engine;
 
 /// Removes the tasks' own volumes that no container uses. A volume is in use from the creation of
 /// the first container that mounts it.
-pub async fn remove_unused_volumes(client: &Client) -> Result<()> {
+pub async fn remove_unused_ephemeral_volumes(client: &Client) -> Result<()> {
     let filters = HashMap::from([("dangling", vec!["true"]), ("label", vec![EPHEMERAL_LABEL])]);
     let options = ListVolumesOptionsBuilder::default()
         .filters(&filters)

@@ -33,7 +33,7 @@ impl DockerRuntime {
             let ids = users.iter().filter_map(|user| user.id.as_deref());
             let removals: Vec<_> = ids.map(|id| self.remove(id)).collect();
             try_join_all(removals).await?;
-            ephemeral::remove_unused_volumes(&self.client).await?;
+            ephemeral::remove_unused_ephemeral_volumes(&self.client).await?;
         }
         self.pins.unmount_orphaned(&self.client).await;
         Ok(())

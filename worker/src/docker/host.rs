@@ -28,7 +28,7 @@ pub struct EngineHost {
 }
 
 /// Returns whether the process `pid` exists and belongs to the container `id`; `None` if unknown.
-fn is_in_container(id: &str, pid: i64) -> Option<bool> {
+fn is_process_in_container(id: &str, pid: i64) -> Option<bool> {
     if id.is_empty() || pid <= 0 {
         return None;
     }
@@ -40,7 +40,7 @@ fn is_in_container(id: &str, pid: i64) -> Option<bool> {
 
 /// Kills the process `pid` if it belongs to the container `id`.
 pub fn kill_container_process(id: &str, pid: i64) {
-    if is_in_container(id, pid) == Some(true)
+    if is_process_in_container(id, pid) == Some(true)
         && let Ok(pid) = i32::try_from(pid)
         && let Err(error) = signal::kill(Pid::from_raw(pid), Signal::SIGKILL)
     {
@@ -56,7 +56,7 @@ impl EngineHost {
     /// Learns from an inspected container whether the engine's processes are visible.
     pub fn detect_pid_visibility(&self, view: &ContainerDetails) {
         if view.phase == ContainerPhase::Running && !self.found.load(Ordering::Relaxed) {
-            match is_in_container(&view.id, view.pid) {
+            match is_process_in_container(&view.id, view.pid) {
                 Some(true) => self.found.store(true, Ordering::Relaxed),
                 _ => self.missed.store(true, Ordering::Relaxed),
             }
@@ -65,7 +65,7 @@ impl EngineHost {
 
     pub fn is_process_alive(&self, id: &str, pid: i64) -> Option<bool> {
         let is_blind = self.missed.load(Ordering::Relaxed) && !self.found.load(Ordering::Relaxed);
-        is_in_container(id, pid).filter(|_| !is_blind)
+        is_process_in_container(id, pid).filter(|_| !is_blind)
     }
 
     /// Returns the bytes that the engine can still write, including those reserved for root.

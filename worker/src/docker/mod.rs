@@ -272,7 +272,7 @@ impl Runtime for DockerRuntime {
             let fetch = images.fetch_from_peers(&assignment.task_id, container, &progress);
             match fetch.await {
                 Ok(true) => {
-                    images.track_image(image).await;
+                    images.track_image_for_gc(image).await;
                     return Ok(());
                 }
                 Ok(false) => {}
@@ -285,7 +285,7 @@ impl Runtime for DockerRuntime {
         self.pulls.pull(&self.client, image, auth, progress).await?;
         self.check_pinned_image(container).await?;
         if let Some(images) = &self.images {
-            images.track_image(image).await;
+            images.track_image_for_gc(image).await;
         }
         Ok(())
     }
@@ -308,7 +308,7 @@ impl Runtime for DockerRuntime {
         let (mut body, mut notes) = (request.body, request.notes);
         if let Some(swarm) = &self.task_socket {
             socket::EngineSocket::new(self.client.socket_path())
-                .replace_in_mounts(&mut body, swarm);
+                .mount_swarm_socket_instead(&mut body, swarm);
         }
         let expected = named_volumes::prepare_volumes(&self.client, assignment, &mut body).await?;
         let settings = self.client.settings().await?;
@@ -418,7 +418,7 @@ impl Runtime for DockerRuntime {
     }
 
     async fn remove_ephemeral(&self) -> Result<()> {
-        ephemeral::remove_unused_volumes(&self.client).await
+        ephemeral::remove_unused_ephemeral_volumes(&self.client).await
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {

@@ -208,7 +208,8 @@ impl HealthProbes {
         let probe = running.entry(view.id.clone()).or_insert_with(|| {
             let latest = LatestProbeResult::new(Mutex::new((Health::Starting, String::new())));
             let (task_id, changes) = (view.task_id.clone(), self.changes.clone());
-            let work = run_checks(check, view.pid, latest.clone(), task_id, changes);
+            let work =
+                run_port_checks_until_exit(check, view.pid, latest.clone(), task_id, changes);
             Probe {
                 pid: view.pid,
                 latest,
@@ -224,7 +225,7 @@ impl HealthProbes {
 }
 
 /// Checks a container until its process has ended.
-async fn run_checks(
+async fn run_port_checks_until_exit(
     check: PortCheck,
     pid: i64,
     latest: LatestProbeResult,

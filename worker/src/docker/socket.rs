@@ -80,7 +80,7 @@ impl EngineSocket {
     }
 
     /// Mounts the socket `swarm` wherever a new container would get this one.
-    pub(super) fn replace_in_mounts(&self, body: &mut ContainerCreateBody, swarm: &Path) {
+    pub(super) fn mount_swarm_socket_instead(&self, body: &mut ContainerCreateBody, swarm: &Path) {
         let (label, value) = KEEP_ENGINE;
         let labels = body.labels.as_ref();
         let keeps_engine = labels.is_some_and(|all| all.get(label).is_some_and(|v| v == value));
@@ -215,7 +215,7 @@ mod tests {
             ..ContainerCreateBody::default()
         };
         let mut body = given.clone();
-        socket.replace_in_mounts(&mut body, Path::new("/swarm"));
+        socket.mount_swarm_socket_instead(&mut body, Path::new("/swarm"));
         let host = body.host_config.unwrap();
         let mounts = [
             bind("/swarm", "/a"),
@@ -230,7 +230,7 @@ mod tests {
 
         let mut body = given.clone();
         body.labels = Some([(KEEP_ENGINE.0.to_owned(), KEEP_ENGINE.1.to_owned())].into());
-        socket.replace_in_mounts(&mut body, Path::new("/swarm"));
+        socket.mount_swarm_socket_instead(&mut body, Path::new("/swarm"));
         assert_eq!(body.host_config, given.host_config);
     }
 }

@@ -156,7 +156,7 @@ fn container_labels(
     container: &ContainerSpec,
 ) -> HashMap<String, String> {
     let mut labels: HashMap<String, String> = container.labels.clone().into_iter().collect();
-    let (task_id, companion) = companions::split_reference(&assignment.task_id);
+    let (task_id, companion) = companions::split_container_reference(&assignment.task_id);
     let ours = [
         ("com.docker.swarm.task", String::new()),
         (LABEL_TASK, task_id.to_owned()),

@@ -59,7 +59,7 @@ pub fn convert_container_summary(summary: ContainerSummary) -> Option<ListedCont
 pub fn task_id_from_labels(labels: &mut HashMap<String, String>) -> Option<String> {
     let task_id = labels.remove(LABEL_TASK)?;
     let companion = labels.remove(LABEL_COMPANION).unwrap_or_default();
-    Some(companions::format_reference(&task_id, &companion))
+    Some(companions::format_container_reference(&task_id, &companion))
 }
 
 fn convert_phase(state: &ContainerState) -> Option<ContainerPhase> {

@@ -55,7 +55,7 @@ impl Client {
 
     /// Creates a client that gives up after a moment.
     #[cfg(test)]
-    pub(super) fn impatient(socket: &Path) -> Self {
+    pub(super) fn with_short_timeouts(socket: &Path) -> Self {
         Self {
             connect_timeout: Duration::from_millis(300),
             answer_timeout: Duration::from_millis(300),
@@ -265,7 +265,7 @@ mod tests {
         let path = folder.path().join("silent.sock");
         // The kernel accepts connections, and nobody answers them.
         let _silent = tokio::net::UnixListener::bind(&path).unwrap();
-        let client = Client::impatient(&path);
+        let client = Client::with_short_timeouts(&path);
         let callers = futures_util::future::join_all((0..100).map(|_| client.docker()));
         let answers = tokio::time::timeout(Duration::from_secs(15), callers).await;
         for answer in answers.expect("they give up together") {

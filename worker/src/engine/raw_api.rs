@@ -227,7 +227,7 @@ mod tests {
         let path = folder.path().join("silent.sock");
         // The kernel accepts connections, and nobody answers them.
         let _silent = tokio::net::UnixListener::bind(&path).unwrap();
-        let client = Client::impatient(&path);
+        let client = Client::with_short_timeouts(&path);
         let is_silent = |error: Option<RuntimeError>| {
             let why = error.expect("nobody has answered").to_string();
             assert!(why.contains("is not responding"), "{why}");

@@ -107,7 +107,7 @@ impl TmpfsDir {
 
     /// Removes secrets and configs of tasks that are not `known`; returns the tasks that still have
     /// some.
-    pub fn remove_unknown_tasks(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
+    pub fn remove_unknown_task_dirs(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return BTreeSet::new();
         };
@@ -115,7 +115,7 @@ impl TmpfsDir {
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let (task_id, companion) = name.split_once(SEPARATOR).unwrap_or((&name, ""));
-            let id = companions::format_reference(task_id, companion);
+            let id = companions::format_container_reference(task_id, companion);
             if known.contains(task_id) {
                 placed.insert(id);
             } else {
@@ -129,7 +129,7 @@ impl TmpfsDir {
     pub fn unmount(&self) {
         let mut ready = self.ready.lock();
         *ready = false;
-        self.remove_unknown_tasks(&BTreeSet::new());
+        self.remove_unknown_task_dirs(&BTreeSet::new());
         if is_tmpfs_mount(&self.folder).unwrap_or(false) {
             let _ = umount2(&self.folder, MntFlags::MNT_DETACH);
         }
@@ -143,7 +143,7 @@ impl TmpfsDir {
             name.bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
         };
-        let (task, companion) = companions::split_reference(task_id);
+        let (task, companion) = companions::split_container_reference(task_id);
         if !task.is_empty() && is_sound(task) && is_sound(companion) {
             Ok(self.folder.join(match companion {
                 "" => task.to_owned(),

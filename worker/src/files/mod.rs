@@ -43,7 +43,7 @@ impl SecretsAndConfigs {
     /// those of tasks that are not `known`, left by an earlier run.
     pub fn new(folder: PathBuf, owner: ContainerOwner, known: &BTreeSet<String>) -> Self {
         let memory = TmpfsDir::new(folder);
-        let placed = memory.remove_unknown_tasks(known);
+        let placed = memory.remove_unknown_task_dirs(known);
         Self {
             owner,
             memory,

@@ -38,7 +38,7 @@ impl CertificateStore {
     /// Loads the certificate files, if any; one of `wraps` may have wrapped the private key.
     pub fn load(&self, wraps: &[Key]) -> Result<Option<CertificateFiles>> {
         let mut wrap = self.wrap.lock();
-        let loaded = CertificateFiles::load_wrapped(&self.data_dir, wraps)?;
+        let loaded = CertificateFiles::load_with_wrapping_keys(&self.data_dir, wraps)?;
         let (files, on_disk) = loaded.unzip();
         let on_disk = on_disk.flatten();
         *wrap = KeyWrapState {
@@ -51,7 +51,7 @@ impl CertificateStore {
     /// Saves the certificate files, with the private key wrapped if required.
     pub fn save(&self, files: &CertificateFiles) -> Result<()> {
         let mut wrap = self.wrap.lock();
-        files.save_wrapped(&self.data_dir, wrap.wanted.as_ref())?;
+        files.save_with_wrapping_key(&self.data_dir, wrap.wanted.as_ref())?;
         wrap.on_disk = wrap.wanted.clone();
         Ok(())
     }
@@ -62,12 +62,14 @@ impl CertificateStore {
     pub fn set_wrapping_key(&self, wanted: Option<&Key>) -> Result<bool> {
         let mut wrap = self.wrap.lock();
         let known: Vec<Key> = wrap.on_disk.iter().chain(&wrap.wanted).cloned().collect();
-        let Some((files, on_disk)) = CertificateFiles::load_wrapped(&self.data_dir, &known)? else {
+        let Some((files, on_disk)) =
+            CertificateFiles::load_with_wrapping_keys(&self.data_dir, &known)?
+        else {
             wrap.wanted = wanted.cloned();
             return Ok(false);
         };
         if on_disk.as_ref() != wanted {
-            files.save_wrapped(&self.data_dir, wanted)?;
+            files.save_with_wrapping_key(&self.data_dir, wanted)?;
         }
         wrap.wanted = wanted.cloned();
         wrap.on_disk = wanted.cloned();

@@ -67,11 +67,11 @@ impl CertificateFiles {
     /// Saves all files. After a crash at any moment, either the old or the new certificate is on
     /// disk, with its matching key.
     pub fn save(&self, data_dir: &Path) -> Result<()> {
-        self.save_wrapped(data_dir, None)
+        self.save_with_wrapping_key(data_dir, None)
     }
 
     /// Saves all files like [`Self::save`], with the private key encrypted with `wrap`, if given.
-    pub(super) fn save_wrapped(&self, data_dir: &Path, wrap: Option<&Key>) -> Result<()> {
+    pub(super) fn save_with_wrapping_key(&self, data_dir: &Path, wrap: Option<&Key>) -> Result<()> {
         let directory = certificate_dir(data_dir);
         ensure_directory(&directory)?;
         // Roots first, because additional roots do no harm with the old certificate, and the new
@@ -90,12 +90,12 @@ impl CertificateFiles {
     /// Loads the files; `None` if this host is not a node of any swarm. If other users have access
     /// to the key, removes their permissions and logs a warning.
     pub fn load(data_dir: &Path) -> Result<Option<Self>> {
-        Ok(Self::load_wrapped(data_dir, &[])?.map(|(files, _)| files))
+        Ok(Self::load_with_wrapping_keys(data_dir, &[])?.map(|(files, _)| files))
     }
 
     /// Loads the files like [`Self::load`], with a private key that may be encrypted with one of
     /// `wraps`. Also returns that wrapping key.
-    pub(super) fn load_wrapped(
+    pub(super) fn load_with_wrapping_keys(
         data_dir: &Path,
         wraps: &[Key],
     ) -> Result<Option<(Self, Option<Key>)>> {

@@ -75,7 +75,7 @@ pub async fn join(
                 break;
             }
             match request_certificate(addr.as_str(), checked.digest(), &request, deadline).await {
-                Ok(response) => return complete_join(&key, response),
+                Ok(response) => return build_join_outcome(&key, response),
                 Err(JoinFailure::Swarm(error)) => return Err(error),
                 Err(JoinFailure::Address(error)) => *last_error = Some(error),
             }
@@ -167,7 +167,7 @@ fn timeout_error() -> Error {
     Error::timeout("connected, but timed out waiting for a response")
 }
 
-fn complete_join(key: &KeyAndCsr, response: IssueResponse) -> Result<JoinOutcome> {
+fn build_join_outcome(key: &KeyAndCsr, response: IssueResponse) -> Result<JoinOutcome> {
     let files = key.to_certificate_files(&response)?;
     Ok(JoinOutcome {
         role: response.role(),
@@ -188,7 +188,7 @@ fn combine_failures(managers: Vec<JoinAttempt>) -> Error {
             error.message = format!("{addr}: {}", error.message);
         }
         let hint = hint_for_error(&error);
-        failures.push(error.or_hint(hint));
+        failures.push(error.with_default_hint(hint));
     }
     if failures.len() == 1 {
         return failures.pop().unwrap_or_else(timeout_error);

@@ -83,7 +83,7 @@ pub async fn fetch(
     let mut again = SHARED_ATTEMPTS;
     let mut form = LayerDigestKind::Stored;
     loop {
-        match try_fetch(&context, &id, (form, native), &sources, &progress).await {
+        match fetch_and_load_image(&context, &id, (form, native), &sources, &progress).await {
             Err(ImageFetchError::Corrupt(who, why)) if sources.exclude_hosts(&who) => {
                 tracing::warn!(
                     image = %id,
@@ -124,7 +124,7 @@ impl From<RuntimeError> for ImageFetchError {
     }
 }
 
-async fn try_fetch(
+async fn fetch_and_load_image(
     context: &FetchContext,
     id: &Digest,
     (form, native): (LayerDigestKind, bool),

@@ -135,7 +135,7 @@ impl ImageDistributor {
 
     /// Returns an error for certificates of another swarm, and of nodes that the newest known
     /// leader has listed as removed.
-    fn check_peer(&self, peer: &Peer) -> skep_proto::Result<()> {
+    fn ensure_swarm_member(&self, peer: &Peer) -> skep_proto::Result<()> {
         if peer.cluster_id != self.context.credentials.peer().cluster_id {
             return Err(Error::permission(
                 "the certificate belongs to another swarm",
@@ -175,7 +175,7 @@ impl ImageDistributor {
     }
 
     /// Records that a task's image is on this host, from whichever source.
-    pub async fn track_image(&self, name: &str) {
+    pub async fn track_image_for_gc(&self, name: &str) {
         if let Some(collector) = &self.collector
             && let Err(error) = collector.track_image(name).await
         {
@@ -210,7 +210,7 @@ impl ImageDistributor {
             }
         };
         // With a digest in the name, every host gets the variant for its architecture.
-        let flight = self.fetch(&id, name.contains('@'), sources, asked);
+        let flight = self.join_or_start_fetch(&id, name.contains('@'), sources, asked);
         let came = wait_for_result(flight, |progress| tell(progress_message(name, progress))).await;
         if let Err(RuntimeError::NoSuchImage(why)) = &came {
             tracing::info!(image = name, %why, "no other node has the image");
@@ -234,7 +234,7 @@ impl ImageDistributor {
         }
     }
 
-    fn fetch(
+    fn join_or_start_fetch(
         self: &Arc<Self>,
         id: &Digest,
         native: bool,

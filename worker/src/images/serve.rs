@@ -51,7 +51,7 @@ pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumeTransfers, liste
     };
     let incoming = accept_with_options(listener, images.context.credentials.clone(), options);
     let own = images.clone();
-    let access = AccessLayer::new(move |peer| own.check_peer(peer));
+    let access = AccessLayer::new(move |peer| own.ensure_swarm_member(peer));
     let volumes = peers.server(images.context.client.clone());
     let service = ImagePeerService {
         images,
@@ -168,7 +168,8 @@ impl ImagePeer for ImagePeerService {
         let (news, answer) = response_channel(WAITING_MAX, PAUSE_MAX);
         let is_missing = has_it.map_err(to_status)?.is_none();
         let (sources, query) = (Some(asked.sources), LocateImageRequest::default());
-        let flight = is_missing.then(|| self.images.fetch(&id, false, sources, query));
+        let flight =
+            is_missing.then(|| self.images.join_or_start_fetch(&id, false, sources, query));
         let images = self.images.clone();
         tokio::spawn(async move {
             let mut last = TakenImage::default();

@@ -138,12 +138,12 @@ impl Spool {
             parts: Mutex::default(),
             added: watch::Sender::default(),
         };
-        spool.remove_leftovers(KEEP_LEFTOVERS);
+        spool.remove_stale_partial_blobs(KEEP_LEFTOVERS);
         Arc::new(spool)
     }
 
     /// Removes incomplete blobs of an earlier run whose transfer was not resumed within `keep`.
-    fn remove_leftovers(&self, keep: Duration) {
+    fn remove_stale_partial_blobs(&self, keep: Duration) {
         let parts = self.parts.lock();
         let is_known = |path: &Path| parts.values().any(|entry| entry.part.path == path);
         let files = std::fs::read_dir(&self.folder).into_iter().flatten();
@@ -271,7 +271,7 @@ impl Spool {
         loop {
             tokio::time::sleep(KEEP / 4).await;
             self.remove_unused(KEEP);
-            self.remove_leftovers(KEEP_LEFTOVERS);
+            self.remove_stale_partial_blobs(KEEP_LEFTOVERS);
         }
     }
 

@@ -7,7 +7,7 @@ use skep_proto::v1::TaskLoad;
 pub fn sum_by_task(loads: Vec<TaskLoad>) -> Vec<TaskLoad> {
     let mut tasks: Vec<TaskLoad> = Vec::with_capacity(loads.len());
     for load in loads {
-        let (task_id, companion) = companions::split_reference(&load.task_id);
+        let (task_id, companion) = companions::split_container_reference(&load.task_id);
         match tasks.last_mut().filter(|task| task.task_id == task_id) {
             Some(task) if !companion.is_empty() => accumulate_task_load(task, &load),
             // Without its main container, a task that is about to end has no load.

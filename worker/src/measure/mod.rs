@@ -197,7 +197,7 @@ fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
         for (name, container) in std::iter::once((String::new(), status.container)).chain(others) {
             let container = container.filter(|container| container.pid > 0);
             running.extend(container.map(|container| RunningContainer {
-                task_id: companions::format_reference(&report.task_id, &name),
+                task_id: companions::format_container_reference(&report.task_id, &name),
                 container_id: container.container_id,
                 pid: container.pid,
             }));

@@ -33,7 +33,7 @@ const ACCOUNTING: &str = "/proc/sys/net/netfilter/nf_conntrack_acct";
 const SHARE: u32 = 200;
 
 /// A service's published port (IP protocol and port), or `None` for its virtual address.
-type Port = Option<(u8, u16)>;
+type PublishedPortOrVip = Option<(u8, u16)>;
 
 /// Addresses and ports at which clients reach services through this host.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ impl ServiceAddresses {
     }
 
     /// Returns the service and port for which this host has chosen the connection's task.
-    fn find_service_port(&self, connection: &Connection) -> Option<(&str, Port)> {
+    fn find_service_port(&self, connection: &Connection) -> Option<(&str, PublishedPortOrVip)> {
         let asked = connection.original;
         if !asked.is_translated {
             return None;
@@ -137,7 +137,7 @@ impl Connection {
 /// Traffic counters by service and port. Pure.
 #[derive(Debug, Default)]
 struct TrafficCounters {
-    counters: BTreeMap<(ServiceId, Port), TrafficLoad>,
+    counters: BTreeMap<(ServiceId, PublishedPortOrVip), TrafficLoad>,
     /// Connections of the last count with their bytes, by connection id; `None` before the first.
     seen: Option<HashMap<u32, (u64, u64)>>,
     /// Services with a connection that was open or new in the last count.

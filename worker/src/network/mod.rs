@@ -52,7 +52,7 @@ pub(crate) use self::kernel::namespace;
 pub(crate) use self::plan::service::protocol_number;
 
 use self::kernel::ipv6;
-use self::names::relay::RelayRegistry;
+use self::names::relay::DnsRelayRegistry;
 use self::names::{ListenerErrors, Nameservers};
 use self::plan::{family, items};
 use self::tables::{SharedTables, Tables};
@@ -75,7 +75,7 @@ pub struct Networks {
     /// Containers on swarm networks that are not tasks; `None` until the engine was queried.
     attached: watch::Sender<Option<AttachedContainers>>,
     /// Containers that may need a DNS relay, and the failures of their relays.
-    pub(crate) containers: Arc<RelayRegistry>,
+    pub(crate) containers: Arc<DnsRelayRegistry>,
     /// Why the engine cannot be on the swarm's networks.
     engine_fault: watch::Sender<Option<String>>,
     /// Failures of the networks' DNS servers.
@@ -177,7 +177,7 @@ impl Networks {
         let tables = self.tables().borrow().clone();
         let found = kernel::ObservedState::read().await?;
         let with_ipv6 = family::Family::V6.subnet_and_gateway(network).is_some();
-        let mtu = found.container_mtu(&self.new_planner().local_host(&tables), with_ipv6);
+        let mtu = found.container_mtu(&self.new_planner().local_host_settings(&tables), with_ipv6);
         let least = if with_ipv6 { ipv6::MTU_MIN } else { 0 };
         Ok(if network.encrypted {
             mtu.saturating_sub(wireguard::BYTES).max(least)

@@ -57,7 +57,9 @@ pub async fn run(networks: Arc<Networks>) {
     let planner = Planner::new(&networks.node_id);
     loop {
         let is_there = *tunnel.borrow_and_update() != 0;
-        let addr = planner.local_host(&networks.tables().borrow()).addr;
+        let addr = planner
+            .local_host_settings(&networks.tables().borrow())
+            .addr;
         let talked = async {
             match addr.filter(|_| is_there) {
                 Some(addr) => exchange_probes(&networks, addr).await,
@@ -113,7 +115,7 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
             }
             () = tokio::time::sleep_until(round_at) => {
                 for (_, link) in links.values_mut() {
-                    link.evaluate_probe();
+                    link.reset_misses_if_answered();
                 }
                 if tables.has_changed().unwrap_or(false) {
                     let hosts = peer_hosts(&tables.borrow_and_update(), here);
@@ -163,7 +165,7 @@ impl ProbeState {
     }
 
     /// Evaluates the last probe: answers to both packets reset the count of failures.
-    fn evaluate_probe(&mut self) {
+    fn reset_misses_if_answered(&mut self) {
         if self.small && self.whole && self.is_probe_due() {
             self.misses = 0;
             self.heard_at = Some(Instant::now());
@@ -197,15 +199,15 @@ mod tests {
         let mut known = (IpAddr::from([10, 78, 0, 12]), ProbeState::default());
         for _ in 0..=MISSES_MAX {
             assert!(known.1.is_probe_due() && failure_report(&known).is_none());
-            known.1.evaluate_probe();
+            known.1.reset_misses_if_answered();
             known.1.record_probe_sent();
         }
         assert!(!failure_report(&known).unwrap().small);
         known.1.small = true;
-        known.1.evaluate_probe();
+        known.1.reset_misses_if_answered();
         assert!(failure_report(&known).unwrap().small, "large ones are lost");
         known.1.whole = true;
-        known.1.evaluate_probe();
+        known.1.reset_misses_if_answered();
         assert!(failure_report(&known).is_none() && !known.1.is_probe_due());
     }
 }

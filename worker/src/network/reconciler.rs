@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::requirements::check_nft_version;
 use crate::network::kernel::conntrack::{self, StaleConnectionFilter};
-use crate::network::kernel::notifications::ChangeMonitor;
+use crate::network::kernel::notifications::NetlinkChangeMonitor;
 use crate::network::kernel::{self, ObservedState, firewall, ipv6};
 use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
@@ -66,7 +66,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         is_in_use: false,
     };
     let mut tables = networks.tables();
-    let notices = ChangeMonitor::open().inspect_err(|error| {
+    let notices = NetlinkChangeMonitor::open().inspect_err(|error| {
         tracing::warn!(%error, "cannot subscribe to the kernel's network change notifications; polling instead");
     });
     let mut notices = notices.ok();
@@ -85,7 +85,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
                 Err(_) => return,
             },
             () = tokio::time::sleep_until(resync_at) => true,
-            () = reconciler.wireguard.wait_for_exit() => true,
+            () = reconciler.wireguard.wait_for_userspace_exit() => true,
             noticed = wait_for_external_change(notices.as_ref()) => {
                 if let Err(error) = noticed {
                     tracing::warn!(%error,
@@ -142,7 +142,7 @@ fn next_check_time(resynced_at: Instant) -> Instant {
 /// Runs `work` and returns whether others changed something meanwhile. Reads notifications all the
 /// time, because those of our own changes could overflow the kernel's buffer.
 async fn run_detecting_external_changes<T>(
-    notices: Option<&ChangeMonitor>,
+    notices: Option<&NetlinkChangeMonitor>,
     work: impl Future<Output = T>,
 ) -> (T, bool) {
     tokio::pin!(work);
@@ -159,7 +159,7 @@ async fn run_detecting_external_changes<T>(
 }
 
 /// Waits for a notification that others changed our kernel state; forever without `notices`.
-async fn wait_for_external_change(notices: Option<&ChangeMonitor>) -> std::io::Result<()> {
+async fn wait_for_external_change(notices: Option<&NetlinkChangeMonitor>) -> std::io::Result<()> {
     match notices {
         Some(notices) => notices.wait_for_external_change().await,
         None => std::future::pending().await,
@@ -172,7 +172,7 @@ pub async fn tear_down_networks(bridges: &BridgeNetworks, folder: &Path) {
     if let Err(error) = bridges.remove_all_networks().await {
         tracing::warn!(%error, "cannot remove all networks from the engine");
     }
-    if let Err(error) = kernel::clear_state().await {
+    if let Err(error) = kernel::remove_rules_routes_and_devices().await {
         tracing::warn!(%error, "cannot remove all network rules from this host's kernel");
     }
 }
@@ -204,14 +204,14 @@ impl Reconciler {
         if is_resync && self.outdated_nft.is_some() {
             self.outdated_nft = check_nft_version().await.unwrap_or_default();
         }
-        let here = self.planner.local_host(now);
+        let here = self.planner.local_host_settings(now);
         let is_other = self.wireguard.reconcile(now, &here, is_resync).await;
         self.planner.seals = self.wireguard.is_up();
         let is_incremental = self.is_in_use
             && self.applied.revision != 0
             && !is_other
             && !is_resync
-            && self.planner.local_host(&self.applied) == here;
+            && self.planner.local_host_settings(&self.applied) == here;
         let mut is_done = false;
         if is_incremental {
             let (mut old, mut new) = self.planner.plan_changes(&self.applied, now);
@@ -289,9 +289,9 @@ impl Reconciler {
         {
             self.planner.marks = FirewallMarks::from_ruleset(rules);
         }
-        let here = self.planner.local_host(now);
+        let here = self.planner.local_host_settings(now);
         found.configure_devices(&here).await?;
-        let mut want = self.planner.full_state(now);
+        let mut want = self.planner.plan_full_state(now);
         ipv6::drop_neighbours_of_missing_bridges(&mut want);
         let are_there = found.rules.is_some();
         let has = KernelState {

@@ -23,14 +23,14 @@ use crate::task::TaskStatusTracker;
 const REACHED_MAX: usize = 128;
 
 /// Opens connections into containers. They outlive the session that requested them.
-pub struct ContainerAccess<R> {
+pub struct ContainerStreamOpener<R> {
     runtime: Arc<R>,
     board: Arc<TaskStatusTracker>,
     credentials: Credentials,
     permits: Arc<Semaphore>,
 }
 
-impl<R: Runtime> ContainerAccess<R> {
+impl<R: Runtime> ContainerStreamOpener<R> {
     /// Gives access to the containers of `runtime`, which `board` lists by task.
     pub fn new(runtime: Arc<R>, board: Arc<TaskStatusTracker>, credentials: Credentials) -> Self {
         Self {
@@ -91,10 +91,12 @@ async fn connect_to_target<R: Runtime>(
         .container_and_state(&order.task_id)
         .ok_or("the task no longer exists on its node")?;
     if state != TaskState::Running {
-        return Err(match companions::split_reference(&order.task_id).1 {
-            "" => "the task is no longer running".to_owned(),
-            companion => format!("the task's container {companion} is not running"),
-        });
+        return Err(
+            match companions::split_container_reference(&order.task_id).1 {
+                "" => "the task is no longer running".to_owned(),
+                companion => format!("the task's container {companion} is not running"),
+            },
+        );
     }
     let what = order.reach.clone().and_then(|reach| reach.what);
     let what = what.ok_or_else(older)?;

@@ -363,7 +363,7 @@ pub(crate) fn container_spec(assignment: &Assignment) -> Option<&ContainerSpec> 
 /// companion follows: `web.3.<task id>.proxy`.
 pub fn container_name(assignment: &Assignment) -> String {
     let name = task_name(assignment);
-    match companions::split_reference(&assignment.task_id).1 {
+    match companions::split_container_reference(&assignment.task_id).1 {
         "" => name,
         companion => format!("{name}.{companion}"),
     }
@@ -371,7 +371,7 @@ pub fn container_name(assignment: &Assignment) -> String {
 
 /// Returns the name of the task, which its main container has.
 pub(crate) fn task_name(assignment: &Assignment) -> String {
-    let (task_id, _) = companions::split_reference(&assignment.task_id);
+    let (task_id, _) = companions::split_container_reference(&assignment.task_id);
     format!("{}.{task_id}", task_name_without_id(assignment))
 }
 

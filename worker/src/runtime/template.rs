@@ -28,7 +28,9 @@ impl Context<'_> {
             hostname: self.owner.hostname(),
             architecture: crate::platform::architecture(),
             os: std::env::consts::OS.to_owned(),
-            task_id: companions::split_reference(&task.task_id).0.to_owned(),
+            task_id: companions::split_container_reference(&task.task_id)
+                .0
+                .to_owned(),
             task_name: task_name(task),
             slot: match task.slot {
                 0 => task.node_id.clone(),

@@ -50,7 +50,7 @@ impl IdentityClaim {
 
 impl<R: Runtime> Session<R> {
     /// Removes all tasks after the first refusal, because they are the other host's.
-    pub(super) async fn yield_to_duplicate_host(&self, known: &mut KnownManagers) {
+    pub(super) async fn drop_tasks_on_duplicate_node_id(&self, known: &mut KnownManagers) {
         if self.claim.is_refused.swap(true, Ordering::Relaxed) {
             return;
         }

@@ -30,7 +30,7 @@ use crate::logs::LogPublishers;
 use crate::measure::RecentLoads;
 use crate::network::Networks;
 use crate::publish::send_if_changed;
-use crate::reach::ContainerAccess;
+use crate::reach::ContainerStreamOpener;
 use crate::runtime::Runtime;
 use crate::store::{KnownManagers, Store};
 use crate::task::{Lease, TaskStatusTracker, TasksHandle};
@@ -78,7 +78,7 @@ pub struct Session<R> {
     /// Publishes container logs.
     pub publishers: LogPublishers<R>,
     /// Serves exec, attach, file and port access to containers.
-    pub reached: ContainerAccess<R>,
+    pub reached: ContainerStreamOpener<R>,
     /// Manager addresses given by the operator.
     pub seeds: Vec<String>,
     /// This node's certificate, and the authorities that it trusts.

@@ -18,7 +18,7 @@ pub(super) fn add_task_placements(
 
 /// Updates, from a full set of assignments, which tasks run on although no leader knows them.
 /// Returns false if nothing changed.
-pub(super) fn update_unknown_tasks(
+pub(super) fn update_tasks_kept_after_restore(
     known: &mut KnownManagers,
     change: &Assignments,
     reports: &[TaskReport],
@@ -94,34 +94,42 @@ mod tests {
             report("c", TaskState::Running),
             report("ended", TaskState::Failed),
         ];
-        assert!(!update_unknown_tasks(
+        assert!(!update_tasks_kept_after_restore(
             &mut known,
             &full(0, &["a"]),
             &reports
         ));
-        assert!(update_unknown_tasks(&mut known, &full(7, &["a"]), &reports));
+        assert!(update_tasks_kept_after_restore(
+            &mut known,
+            &full(7, &["a"]),
+            &reports
+        ));
         assert_eq!((known.restored_at_ns, known.kept.len()), (7, 2));
         assert_eq!(known.kept, ["b", "c"]);
-        assert!(!update_unknown_tasks(
+        assert!(!update_tasks_kept_after_restore(
             &mut known,
             &full(7, &["a"]),
             &reports
         ));
         // The leader has removed the task after the restore, so it is not kept.
-        assert!(!update_unknown_tasks(&mut known, &full(7, &[]), &reports));
+        assert!(!update_tasks_kept_after_restore(
+            &mut known,
+            &full(7, &[]),
+            &reports
+        ));
         // A leader of an older version does not say when the state was restored.
-        assert!(!update_unknown_tasks(
+        assert!(!update_tasks_kept_after_restore(
             &mut known,
             &full(0, &["a"]),
             &reports
         ));
-        assert!(update_unknown_tasks(
+        assert!(update_tasks_kept_after_restore(
             &mut known,
             &full(7, &["a", "b"]),
             &reports
         ));
         reports[2] = report("c", TaskState::Complete);
-        assert!(update_unknown_tasks(
+        assert!(update_tasks_kept_after_restore(
             &mut known,
             &full(7, &["a", "b"]),
             &reports
@@ -137,8 +145,16 @@ mod tests {
             rolled_back: true,
             ..full(0, &[])
         };
-        assert!(update_unknown_tasks(&mut known, &rolled_back, &reports));
-        assert!(!update_unknown_tasks(&mut known, &full(0, &[]), &reports));
+        assert!(update_tasks_kept_after_restore(
+            &mut known,
+            &rolled_back,
+            &reports
+        ));
+        assert!(!update_tasks_kept_after_restore(
+            &mut known,
+            &full(0, &[]),
+            &reports
+        ));
         assert_eq!(known.kept, ["a"]);
     }
 

@@ -27,7 +27,7 @@ use super::claim::DUPLICATE;
 use super::dialer::Dialer;
 use super::heartbeat::HeartbeatSender;
 use super::leader_search::{LeaderSearch, SessionRefusal};
-use super::restored::{add_task_placements, update_unknown_tasks};
+use super::restored::{add_task_placements, update_tasks_kept_after_restore};
 use crate::clock::uptime_ns;
 use crate::runtime::Runtime;
 use crate::store::KnownManagers;
@@ -128,7 +128,7 @@ impl<R: Runtime> Session<R> {
             if refused.error.code() == Code::Exists {
                 // They would count as the other host's.
                 heartbeater.stop();
-                self.yield_to_duplicate_host(known).await;
+                self.drop_tasks_on_duplicate_node_id(known).await;
             }
             if self.claim.is_refused.load(Ordering::Relaxed) {
                 self.report_error(DUPLICATE)
@@ -288,7 +288,7 @@ impl<R: Runtime> Session<R> {
         if *self.description.borrow_and_update() != description {
             self.description.mark_changed();
         }
-        self.board.start_session();
+        self.board.requeue_unacknowledged();
         let mut report = self.networks.subscribe_to_report();
         // This leader has not received the network report yet.
         report.mark_changed();
@@ -413,7 +413,9 @@ impl<R: Runtime> Session<R> {
                 self.files.apply_assignments(&change);
                 self.networks.nameservers.apply_assignments(&change);
                 self.loads.labels.apply_assignments(&change);
-                if change.full && update_unknown_tasks(known, &change, &self.board.all_reports()) {
+                if change.full
+                    && update_tasks_kept_after_restore(known, &change, &self.board.all_reports())
+                {
                     self.save_managers(known);
                 }
                 let kept = known.kept.clone();

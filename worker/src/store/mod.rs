@@ -229,7 +229,7 @@ impl Store {
         journal::remove_journal(&self.folder)?;
         // Most workers have none, and one that stays has lapsed soon.
         let _ = std::fs::remove_file(self.folder.join(LEASE));
-        format::remove_marker(&self.folder)?;
+        format::remove_version_marker(&self.folder)?;
         files::remove_all_files(&self.folder)
     }
 }

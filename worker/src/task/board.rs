@@ -95,7 +95,7 @@ impl TaskStatusTracker {
     }
 
     /// Returns the number of known tasks and of running tasks.
-    pub fn task_counts(&self) -> (usize, usize) {
+    pub fn total_and_running_counts(&self) -> (usize, usize) {
         let inner = self.inner.lock();
         let states = inner.entries.values().map(|e| e.status.state());
         let running = states.filter(|state| *state == TaskState::Running).count();
@@ -103,7 +103,7 @@ impl TaskStatusTracker {
     }
 
     /// Starts a new session, in which every unacknowledged status is sent again.
-    pub fn start_session(&self) {
+    pub fn requeue_unacknowledged(&self) {
         let mut inner = self.inner.lock();
         inner.in_flight.clear();
         for entry in inner.entries.values_mut() {
@@ -242,7 +242,7 @@ mod tests {
         board.acknowledge(1);
         assert!(!board.is_settled());
         assert_eq!(states(&board.take_batch(2)), [TaskState::Failed]);
-        board.start_session();
+        board.requeue_unacknowledged();
         assert_eq!(
             states(&board.take_batch(1)),
             [TaskState::Failed],
@@ -257,7 +257,7 @@ mod tests {
         let board = TaskStatusTracker::default();
         board.publish_status("a", &status(TaskState::Running), "c");
         board.take_batch(1);
-        board.start_session();
+        board.requeue_unacknowledged();
         board.acknowledge(1);
         assert!(!board.is_settled());
     }

@@ -122,7 +122,7 @@ fn companion_assignment(task: &Assignment, companion: &Companion) -> Assignment 
         }
     };
     Assignment {
-        task_id: companions::format_reference(&task.task_id, &companion.name),
+        task_id: companions::format_container_reference(&task.task_id, &companion.name),
         // A task is stopped at its main container, whose end stops the others.
         desired: task.desired().min(TaskState::Running).into(),
         spec: Some(TaskSpec {

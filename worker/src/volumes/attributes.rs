@@ -38,7 +38,7 @@ const LENGTH_BYTES_MAX: usize = 16;
 pub type PaxRecords = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Encodes a record of the tar format, which begins with its own length.
-pub fn encode_record(key: &[u8], value: &[u8]) -> Vec<u8> {
+pub fn encode_pax_record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let rest = [b" ", key, b"=", value, b"\n"].concat();
     let mut length = rest.len();
     while length != rest.len() + length.to_string().len() {

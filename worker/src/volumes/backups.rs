@@ -66,7 +66,7 @@ pub async fn check_destination(asked: TryBackupDestination) -> ContainerStreams 
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_backup_command(&asked.command));
         tried.await.unwrap_or_default()
     } else {
-        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory(asked.directory));
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory_writable(asked.directory));
         let late = |_| {
             Some(format!(
                 "the destination disk did not respond within {TRIAL_TIMEOUT:?}"
@@ -78,7 +78,7 @@ pub async fn check_destination(asked: TryBackupDestination) -> ContainerStreams 
     ContainerStreams::from_output(stream::iter(output))
 }
 
-async fn check_directory(directory: String) -> Option<String> {
+async fn check_directory_writable(directory: String) -> Option<String> {
     /// One trial at a time, because a dead disk keeps its thread.
     static TRIAL: Semaphore = Semaphore::const_new(1);
     let place = TRIAL.acquire().await.ok()?;

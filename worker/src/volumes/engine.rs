@@ -19,7 +19,7 @@ pub const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the engine's list of all volumes.
-pub async fn list_all(client: &Client) -> Result<bollard::models::VolumeListResponse> {
+pub async fn list_all_volumes(client: &Client) -> Result<bollard::models::VolumeListResponse> {
     let all = None::<ListVolumesOptions>;
     let ask = |docker: bollard::Docker| async move { docker.list_volumes(all).await };
     client.call_with_timeout(ASK_TIMEOUT, ask).await
@@ -28,7 +28,7 @@ pub async fn list_all(client: &Client) -> Result<bollard::models::VolumeListResp
 /// Lists the volumes, or those with this name: one or none.
 pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
     let found = if name.is_empty() {
-        list_all(client).await?.volumes.unwrap_or_default()
+        list_all_volumes(client).await?.volumes.unwrap_or_default()
     } else {
         match inspect(client, name).await? {
             Some(volume) => vec![volume],

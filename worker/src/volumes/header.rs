@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
 
-use super::attributes::encode_record;
+use super::attributes::encode_pax_record;
 
 /// Key of a comment in the tar format.
 const COMMENT: &str = "comment";
@@ -58,7 +58,7 @@ impl ArchiveHeader {
 
     /// Appends the head to an empty archive.
     pub fn write(&self, archive: &mut Builder<impl Write>) -> io::Result<()> {
-        let record = encode_record(COMMENT.as_bytes(), &serde_json::to_vec(self)?);
+        let record = encode_pax_record(COMMENT.as_bytes(), &serde_json::to_vec(self)?);
         let mut header = Header::new_ustar();
         header.set_entry_type(EntryType::XGlobalHeader);
         header.set_mode(0o644);

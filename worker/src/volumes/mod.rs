@@ -76,7 +76,7 @@ pub async fn handle_request(
         What::ListVolumes(asked) => {
             let mut volumes = engine::list(client, &asked.name).await?;
             if asked.sizes {
-                volumes = size::measure_volumes(volumes).await;
+                volumes = size::measure_volume_sizes(volumes).await;
             }
             let data = VolumeList { volumes }.encode_to_vec();
             // In chunks, because a message of the stream has a maximum size.

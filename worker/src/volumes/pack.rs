@@ -38,7 +38,7 @@ pub fn pack<W: Write>(
 ) -> io::Result<(W, u64)> {
     // The content is unpacked into a folder of this name first.
     let place = root.with_file_name(NEW).join("");
-    let mut pack = Packer {
+    let mut pack = TarPacker {
         archive: Builder::new(out),
         since,
         reader: XattrReader::default(),
@@ -51,7 +51,7 @@ pub fn pack<W: Write>(
     Ok((pack.archive.into_inner()?, pack.changed))
 }
 
-struct Packer<W: Write> {
+struct TarPacker<W: Write> {
     archive: Builder<W>,
     /// Files that have not changed since then are written without their data.
     since: Option<Checkpoint>,
@@ -126,7 +126,7 @@ fn build_tar_header(meta: &Metadata, kind: EntryType) -> Header {
     header
 }
 
-impl<W: Write> Packer<W> {
+impl<W: Write> TarPacker<W> {
     fn write_tree(&mut self, root: &Path) -> io::Result<()> {
         let mut folders = vec![OpenDir::open(root, PathBuf::new())?];
         while let Some(folder) = folders.last_mut() {
@@ -273,9 +273,10 @@ impl<W: Write> Packer<W> {
         data: impl Read,
     ) -> io::Result<()> {
         if !records.is_empty() {
-            let encode = |(key, value): &(Vec<u8>, Vec<u8>)| attributes::encode_record(key, value);
+            let encode =
+                |(key, value): &(Vec<u8>, Vec<u8>)| attributes::encode_pax_record(key, value);
             let encoded: Vec<u8> = records.iter().flat_map(encode).collect();
-            self.write_extension(Header::new_ustar(), EntryType::XHeader, &encoded)?;
+            self.write_extension_header(Header::new_ustar(), EntryType::XHeader, &encoded)?;
         }
         self.set_name_field(&mut header.as_old_mut().name, path, EntryType::GNULongName)?;
         header.set_cksum();
@@ -292,11 +293,11 @@ impl<W: Write> Packer<W> {
         }
         let mut header = Header::new_gnu();
         copy_truncated(&mut header.as_old_mut().name, LONG_NAME);
-        self.write_extension(header, long, &[bytes, b"\0"].concat())
+        self.write_extension_header(header, long, &[bytes, b"\0"].concat())
     }
 
     /// Writes an entry that describes the next one.
-    fn write_extension(
+    fn write_extension_header(
         &mut self,
         mut header: Header,
         kind: EntryType,

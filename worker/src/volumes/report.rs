@@ -19,7 +19,7 @@ use skep_proto::volumes::{
 };
 use tokio::sync::watch;
 
-use super::engine::{ASK_TIMEOUT, list_all};
+use super::engine::{ASK_TIMEOUT, list_all_volumes};
 use crate::engine::{Client, event_stream_options};
 use crate::runtime::Result;
 
@@ -86,7 +86,7 @@ async fn list_named_volumes(
     client: &Client,
     engine_id: &mut Option<String>,
 ) -> Result<ReportedVolumes> {
-    let listed = list_all(client).await?;
+    let listed = list_all_volumes(client).await?;
     let mut volumes = listed.volumes.unwrap_or_default();
     volumes.retain(is_named_volume);
     if engine_id.is_none() && volumes.iter().any(|volume| copy_id_label(volume).is_none()) {

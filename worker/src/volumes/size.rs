@@ -29,7 +29,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Returns the volumes with their sizes, as far as they are mounted and their disks answer.
-pub async fn measure_volumes(volumes: Vec<Volume>) -> Vec<Volume> {
+pub async fn measure_volume_sizes(volumes: Vec<Volume>) -> Vec<Volume> {
     let measured = stream::iter(volumes).map(|mut volume| async move {
         let same = volume.clone();
         let walk =
@@ -174,7 +174,7 @@ mod tests {
             mountpoint: folder.path().display().to_string(),
             ..Volume::default()
         };
-        let measured = measure_volumes(vec![volume("remote"), volume("local")]).await;
+        let measured = measure_volume_sizes(vec![volume("remote"), volume("local")]).await;
         assert_eq!(measured[0].size_bytes, None);
         assert!(measured[1].size_bytes.is_some_and(|size| size > 0));
         // Nor is a volume read on for a client that has left.

@@ -91,7 +91,7 @@ struct Unpacker {
 
 impl Unpacker {
     /// Returns the place of an archive's path below `into`, and makes the folders above it.
-    fn prepare_path(&mut self, path: &Path) -> io::Result<PathBuf> {
+    fn resolve_and_create_parents(&mut self, path: &Path) -> io::Result<PathBuf> {
         let mut place = self.folders.into.clone();
         let mut names = Vec::new();
         for part in path.components() {
@@ -129,7 +129,7 @@ impl Unpacker {
     }
 
     fn unpack_entry(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
-        let place = self.prepare_path(path)?;
+        let place = self.resolve_and_create_parents(path)?;
         let attributes = Attributes::from_entry(entry, self.escaped)?;
         let kind = entry.header().entry_type();
         match kind {
@@ -155,7 +155,7 @@ impl Unpacker {
                     .link_name()?
                     .ok_or(ErrorKind::InvalidData)?
                     .into_owned();
-                let target = self.prepare_path(&target)?;
+                let target = self.resolve_and_create_parents(&target)?;
                 // The attributes are those of the file's first path.
                 return fs::hard_link(target, &place);
             }

@@ -75,7 +75,7 @@ pub mod state_backup {
 
     skep_proto::renamed! {
         fn updated(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos)
-            = crate::state::backup::reschedule;
+            = crate::state::backup::reschedule_backup;
         fn obsolete(names: &[String], written: &str, keep: u64) -> Vec<String>
             = crate::state::backup::obsolete_files;
         fn begins_at(cluster: &Cluster) -> Option<Nanos> = crate::state::backup::next_backup_at;
@@ -144,11 +144,11 @@ pub mod state_file {
             = crate::state::file::secret_or_config_by_id;
         fn bytes_max(kind: Kind) -> usize = crate::state::file::max_data_size;
         fn kept_by(service: &Service) -> BTreeSet<&str>
-            = crate::state::file::ids_retained_by_service;
+            = crate::state::file::retained_secret_and_config_ids;
         fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = &str>
             = crate::state::file::ids_referenced_by_spec;
         fn users(world: &World, id: &str) -> BTreeSet<String>
-            = crate::state::file::referencing_services;
+            = crate::state::file::names_of_services_using;
     }
 
     #[deprecated = "use `first_missing_reference`"]
@@ -259,7 +259,7 @@ pub mod state_network_chosen {
 
     skep_proto::renamed! {
         fn free(world: &World, id: &str, spec: &ServiceSpec) -> Result<()>
-            = crate::state::network::static_addresses::check_available;
+            = crate::state::network::static_addresses::check_static_addresses_available;
     }
 }
 
@@ -281,11 +281,11 @@ pub mod state_service {
 
     skep_proto::renamed! {
         fn wording(written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<ServiceSpec>>
-            = crate::state::service::original_spec;
+            = crate::state::service::submitted_spec_if_different;
         fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()>
             = crate::state::service::check_ports_free;
         fn of_tasks(endpoint: Option<&EndpointSpec>) -> (Vec<&PortConfig>, bool)
-            = crate::state::service::task_port_settings;
+            = crate::state::service::host_ports_and_uses_ingress;
         fn log_driver(field: &str, driver: &LogDriver) -> Result<()>
             = crate::state::service::validate_log_driver;
         fn names_slot(source: &str) -> bool = crate::state::service::varies_by_slot;
@@ -332,13 +332,13 @@ pub mod state_service_job {
     use crate::state::service::job::TriggerOutcome;
 
     skep_proto::renamed! {
-        fn active(service: &Service) -> BTreeSet<u64> = crate::state::service::job::active_runs;
+        fn active(service: &Service) -> BTreeSet<u64> = crate::state::service::job::runs_that_may_have_tasks;
         fn trim(service: &mut Service) = crate::state::service::job::trim_history;
         fn plan(service: &mut Service, now: Nanos) = crate::state::service::job::plan_next_run;
         use Fired = crate::state::service::job::TriggerOutcome;
         fn set_off(service: &mut Service, now: Nanos) = crate::state::service::job::start;
         fn updated(service: &mut Service, before: Option<&Schedule>, now: Nanos)
-            = crate::state::service::job::handle_update;
+            = crate::state::service::job::rerun_or_reschedule_on_update;
         fn halted(service: &mut Service, now: Nanos) = crate::state::service::job::stop;
         fn abandon_runs(service: &mut Service, now: Nanos) = crate::state::service::job::abort_runs;
         fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome>

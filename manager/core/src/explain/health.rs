@@ -8,7 +8,8 @@ use skep_proto::v1::{Explanation, Problem, Service, Task, TaskState, update_stat
 use super::node::{node_problem, removal_notes, stale_leader_state_problem};
 use super::note::{Note, merge_notes, plain_note};
 use super::service::{
-    live_tasks, summarise_service, terminated_slot_notes, update_progress_notes, wake_failure_note,
+    live_tasks, scale_from_zero_failure_note, summarise_service, terminated_slot_notes,
+    update_progress_notes,
 };
 use super::task::{consecutive_failure_count, crash_loop_note, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
@@ -115,7 +116,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         });
         (waits, failed)
     } else {
-        let failed = wake_failure_note(service, now);
+        let failed = scale_from_zero_failure_note(service, now);
         (sum.running < sum.desired, failed)
     };
     let in_loop = |task: &Arc<Task>| crash_loop_note(world, service, task, now);

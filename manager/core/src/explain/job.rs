@@ -7,10 +7,10 @@ use skep_proto::v1::{JobRun, Service, Task, TaskState};
 use crate::planner::jobs::slot::may_retry;
 use crate::state::service::job;
 use crate::state::{Nanos, World};
-use crate::text::{count_u64, describe_outcome, format_duration};
+use crate::text::{count_u64, format_duration, format_task_state_and_error};
 
 /// Formats the headline of a job: `backup: run 3: 1 running, 2 of 5 completed`.
-pub(super) fn format_headline(world: &World, service: &Service) -> String {
+pub(super) fn format_job_headline(world: &World, service: &Service) -> String {
     let name = service.name();
     let Some(iteration) = service.job_status.as_ref().map(|j| j.iteration) else {
         return format!("{name}: has not run yet");
@@ -100,6 +100,6 @@ fn permanent_failure_note(world: &World, service: &Service, now: Nanos) -> Optio
     };
     let task = world.tasks_of_service(service.id()).find(failed)?;
     job::find_run(service, iteration)?;
-    let (name, outcome) = (task.short_name(), describe_outcome(task));
+    let (name, outcome) = (task.short_name(), format_task_state_and_error(task));
     Some(format!("{name} is {outcome} and will not be retried"))
 }

@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, TaskState};
 
 use super::note::NAMED_MAX;
-use super::volume::notes_for_node;
+use super::volume::node_volume_notes;
 use crate::planner::absent::{absence_tracking_period, mass_outage_size, node_down_since};
 use crate::planner::settings::{is_down_worker, node_removal_timeout};
 use crate::state::node::{LEADER_IN_DOUBT, reported_newer_term};
@@ -89,7 +89,7 @@ pub fn stale_leader_state_problem(world: &World) -> Option<Problem> {
     })
 }
 
-pub(super) fn node_notes(nodes: &[Node], now: Nanos) -> impl Iterator<Item = String> {
+pub(super) fn unhealthy_node_notes(nodes: &[Node], now: Nanos) -> impl Iterator<Item = String> {
     nodes.iter().filter_map(move |node| {
         let name = node_display_name(node);
         Some(match node.state() {
@@ -136,9 +136,9 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
     let live = world.tasks_on_node(node.id()).filter(|task| task.is_live());
     let tasks: Vec<Task> = live.map(|task| (**task).clone()).collect();
     let name = node_display_name(node);
-    let running = tasks
-        .iter()
-        .filter(|task| task.state() == task.target_state() && !is_task_status_stale(world, task));
+    let running = tasks.iter().filter(|task| {
+        task.state() == task.desired_state_after_start() && !is_task_status_stale(world, task)
+    });
     let (running, desired) = (count_u64(running), count_u64(tasks.iter()));
     let mut notes = Vec::new();
     if let Some(problem) = node_problem(node, now) {
@@ -146,7 +146,7 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
         notes.extend(removal_notes(world, node, now));
         notes.extend(fault_notes(node));
     }
-    notes.extend(notes_for_node(world, node, now));
+    notes.extend(node_volume_notes(world, node, now));
     let availability = node.availability();
     notes.extend(match availability {
         Availability::Active => None,

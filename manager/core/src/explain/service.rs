@@ -7,11 +7,11 @@ use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, NodeState, Service, Task, TaskState, update_status::State};
 
-use super::node::{is_task_status_stale, node_notes, nodes_of_tasks};
+use super::node::{is_task_status_stale, nodes_of_tasks, unhealthy_node_notes};
 use super::note::{Note, merge_notes, plain_note, task_note};
 use super::quotas::exhausted_quota_notes;
 use super::task::{not_running_note, task_notes};
-use super::volume::notes_for_service;
+use super::volume::service_volume_notes;
 use super::{image, job, volume_backups};
 use crate::planner::backoff::must_wait_before_scheduling;
 use crate::planner::fit::is_eligible_node;
@@ -60,7 +60,7 @@ pub(super) fn summarise_service(
         service.replicas()
     };
     let mut headline = if service.is_job() {
-        job::format_headline(world, service)
+        job::format_job_headline(world, service)
     } else {
         format!("{}: {running} of {desired} running", service.name())
     };
@@ -100,11 +100,11 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
                     import takeover";
         texts.push(text.to_owned());
     }
-    texts.extend(held_slot_notes(service, now));
+    texts.extend(volume_copy_hold_notes(service, now));
     texts.extend(image::image_auto_update_notes(service, now));
     texts.extend(autoscaling_note(service, now));
     texts.extend(volume_backups::volume_backup_notes(world, service, now));
-    texts.extend(wake_failure_note(service, now));
+    texts.extend(scale_from_zero_failure_note(service, now));
     if is_scaled_to_zero(service) {
         texts.push("the next connection to the service starts a task".to_owned());
     }
@@ -118,12 +118,12 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     for task in &live {
         notes.extend(task_notes(&mut probe, &missing, task));
     }
-    let of_volumes = notes_for_service(world, service, &live, now);
+    let of_volumes = service_volume_notes(world, service, &live, now);
     notes.extend(of_volumes.into_iter().map(plain_note));
     let mut notes = merge_notes(notes);
     notes.extend(terminated_slot_notes(world, service, now));
     let nodes = nodes_of_tasks(world, &live);
-    notes.extend(node_notes(&nodes, now));
+    notes.extend(unhealthy_node_notes(&nodes, now));
     Explanation {
         service: Some((**service).clone()),
         nodes,
@@ -183,7 +183,7 @@ fn waits_to_restart(task: &Task) -> bool {
 
 fn is_starting(task: &Task) -> bool {
     (TaskState::Assigned..TaskState::Running).contains(&task.state())
-        && task.desired() == task.target_state()
+        && task.desired() == task.desired_state_after_start()
 }
 
 pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Vec<String> {
@@ -207,7 +207,7 @@ pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Ve
         let text = format!("the last update was rolled back: {}", status.first_failure);
         return vec![text];
     }
-    if update_phase::started_at(service).is_none() {
+    if update_phase::active_update_started_at(service).is_none() {
         return Vec::new();
     }
     let is_new = |task: &&Arc<Task>| task.template_version == service.template_version;
@@ -267,8 +267,8 @@ pub(crate) fn no_ready_task_reason(world: &World, service: &Service, now: Nanos)
 }
 
 /// Returns a note on a sleeping service whose last start failed.
-pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String> {
-    let failure = sleep::wake_failure(service)?;
+pub(super) fn scale_from_zero_failure_note(service: &Service, now: Nanos) -> Option<String> {
+    let failure = sleep::scale_from_zero_failure(service)?;
     let ago = format_duration(now.saturating_sub(sleep::last_scaled_to_zero_at(service)));
     Some(format!(
         "no task was ready when the service went idle {ago} ago, so connections may be refused: \
@@ -278,7 +278,10 @@ pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String>
 }
 
 /// Explains why slots have no task.
-pub(super) fn held_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
+pub(super) fn volume_copy_hold_notes(
+    service: &Service,
+    now: Nanos,
+) -> impl Iterator<Item = String> {
     let held = service.holds.iter().filter(move |h| h.until_ns > now);
     held.map(move |hold| {
         let seconds = (hold.until_ns.saturating_sub(now) / SECOND_NS).saturating_add(1);

@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, RestartHistory, Service, Task, TaskState, Verdict};
 
 use super::moves::task_move_note;
-use super::node::{is_task_status_stale, node_notes, nodes_of_tasks};
+use super::node::{is_task_status_stale, nodes_of_tasks, unhealthy_node_notes};
 use super::note::{Note, plain_note, task_note};
 use super::volume;
 use crate::planner::backoff::{
@@ -22,7 +22,7 @@ use crate::planner::task_records::slot_tasks_oldest_first;
 use crate::planner::volumes::fence::blocking_predecessor;
 use crate::planner::{depart, order, restart};
 use crate::state::{Nanos, SlotKey, World};
-use crate::text::{describe_outcome, format_duration, node_display_name};
+use crate::text::{format_duration, format_task_state_and_error, node_display_name};
 
 pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let service = world.service(&task.service_id);
@@ -56,7 +56,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
         }
         None => notes.push("its service was removed".to_owned()),
     }
-    notes.extend(node_notes(&nodes, now));
+    notes.extend(unhealthy_node_notes(&nodes, now));
     Explanation {
         service: service.map(|s| (**s).clone()),
         nodes,
@@ -141,7 +141,7 @@ fn describe_start_delay(
     before: &Task,
     now: Nanos,
 ) -> String {
-    let was = describe_outcome(before);
+    let was = format_task_state_and_error(before);
     if task.start_at_ns > now {
         let wait = format_duration(task.start_at_ns - now);
         return match consecutive_failure_count(task) {
@@ -207,7 +207,7 @@ pub(super) fn crash_loop_note(
     // The task history may be too short to have it.
     let last = records.iter().rfind(|t| !t.is_live());
     let last = last.map_or_else(String::new, |last| {
-        format!(", last: {}", describe_outcome(last))
+        format!(", last: {}", format_task_state_and_error(last))
     });
     let text = format!("is running again, but failed {times} times in a row{last}");
     Some(task_note(task, text))

@@ -14,7 +14,7 @@ use crate::planner::lookup::node_name_or;
 use crate::planner::settings::ignores_volume_locality;
 use crate::state::service::is_singleton;
 use crate::state::volume::{
-    current_node_id, owning_service, unavailable_reason, volumes_with_current_copy_on,
+    current_copy_node_id, owning_service, unavailable_reason, volumes_with_current_copy_on,
 };
 use crate::state::{Nanos, World};
 use crate::text::{format_duration, format_volume_names, node_display_name};
@@ -76,7 +76,7 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
         Stage::Starting => error.clone(),
         Stage::Returning => format!("the data is moving back from {to} to {from}: {error}"),
         Stage::Failed
-            if moving.automatic && current_node_id(volume) == Some(&moving.from_node_id) =>
+            if moving.automatic && current_copy_node_id(volume) == Some(&moving.from_node_id) =>
         {
             let wait = format_duration(moving.retry_at_ns.saturating_sub(now));
             format!("the move off {from} failed and will be retried in {wait}: {error}")
@@ -141,7 +141,7 @@ pub(super) fn notes_for_volume(world: &World, volume: &SwarmVolume, now: Nanos) 
 }
 
 /// Returns notes on the volumes that a service owns or its `live` tasks mount.
-pub(super) fn notes_for_service(
+pub(super) fn service_volume_notes(
     world: &World,
     service: &Service,
     live: &[Arc<Task>],
@@ -174,7 +174,7 @@ pub(super) fn notes_for_service(
 }
 
 /// Returns notes on the volumes whose data is on a node.
-pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
+pub(super) fn node_volume_notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let volumes: Vec<&Arc<SwarmVolume>> = volumes_with_current_copy_on(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
     let held = (!names.is_empty()).then(|| {

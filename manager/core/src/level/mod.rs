@@ -73,7 +73,7 @@ pub struct UnsupportedField {
 }
 
 /// Returns what a write needs above `level`, the newest of it; `None` if nothing.
-pub fn required_level(request: &WriteRequest, level: u32) -> Option<UnsupportedField> {
+pub fn newest_unsupported_field(request: &WriteRequest, level: u32) -> Option<UnsupportedField> {
     let verb = request.verb.as_ref()?;
     if let Verb::RaiseLevel(raise) = verb {
         return (raise.level > level).then(|| UnsupportedField {
@@ -132,7 +132,7 @@ fn without_newer_fields<M: Message + Default>(
     level: u32,
 ) -> Option<(M, Vec<UnsupportedField>)> {
     let (name, bytes) = (format!("skep.v1.{name}"), message.encode_to_vec());
-    if scan::highest_level(&name, &bytes).is_some_and(|highest| highest <= level) {
+    if scan::highest_field_level(&name, &bytes).is_some_and(|highest| highest <= level) {
         return None;
     }
     let kind = POOL.as_ref()?.get_message_by_name(&name)?;
@@ -199,7 +199,7 @@ pub fn outdated_managers(world: &World, known: &BTreeMap<u64, u32>, level: u32) 
 }
 
 /// Refuses a write because of the managers that are [`outdated_managers`].
-pub fn unsupported_error(newer: &UnsupportedField, behind: &[String]) -> Error {
+pub fn outdated_managers_error(newer: &UnsupportedField, behind: &[String]) -> Error {
     // Errors name a field without the verb, and without the spec that it is in.
     let field = newer.path.split_once('.').map_or("", |(_, field)| field);
     Error::precondition(format!(

@@ -45,7 +45,7 @@ fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, FieldLevelInfo
 
 /// Returns the highest level of all fields that a message has, at any depth; `None` if it is not
 /// encoded as this version does.
-pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
+pub fn highest_field_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
     let fields = MESSAGES.get(message)?;
     let mut highest = 1;
     while !bytes.is_empty() {
@@ -68,7 +68,7 @@ pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
             highest = highest.max(required_level_for_cron(content));
         }
         if let Some(inner) = &field.message {
-            highest = highest.max(self::highest_level(inner, content)?);
+            highest = highest.max(self::highest_field_level(inner, content)?);
         }
     }
     Some(highest)

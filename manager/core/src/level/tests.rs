@@ -85,15 +85,26 @@ fn every_field_has_a_level() {
 #[test]
 fn fields_report_the_level_they_require() {
     let request = write(create(spec("web")));
-    assert_eq!(required_level(&request, 1), None, "level 1 has all of it");
+    assert_eq!(
+        newest_unsupported_field(&request, 1),
+        None,
+        "level 1 has all of it"
+    );
     // Below the first level, every field is newer.
-    let newer = required_level(&request, 0).unwrap();
+    let newer = newest_unsupported_field(&request, 0).unwrap();
     assert_eq!((newer.level, newer.path.as_str()), (1, "create_service"));
     let raise = write(Verb::RaiseLevel(RaiseLevel { level: 2 }));
-    assert_eq!(required_level(&raise, 1).map(|newer| newer.level), Some(2));
-    assert_eq!(required_level(&raise, 2), None);
+    assert_eq!(
+        newest_unsupported_field(&raise, 1).map(|newer| newer.level),
+        Some(2)
+    );
+    assert_eq!(newest_unsupported_field(&raise, 2), None);
     let seen = write(Verb::NodeSeen(NodeSeen::default()));
-    assert_eq!(required_level(&seen, 0), None, "a report raises nothing");
+    assert_eq!(
+        newest_unsupported_field(&seen, 0),
+        None,
+        "a report raises nothing"
+    );
 }
 
 #[test]
@@ -101,7 +112,7 @@ fn a_schedule_of_several_expressions_needs_level_3() {
     let needs = |cron: &str| {
         let mut job = spec("report");
         job.schedule.get_or_insert_default().cron = cron.to_owned();
-        required_level(&write(create(job)), 2).map(|newer| newer.level)
+        newest_unsupported_field(&write(create(job)), 2).map(|newer| newer.level)
     };
     assert_eq!(needs("@daily"), None);
     assert_eq!(needs("@daily; 0 15 * * *"), Some(3));
@@ -109,14 +120,15 @@ fn a_schedule_of_several_expressions_needs_level_3() {
 
 #[test]
 fn the_highest_level_is_found_without_decoding() {
-    let highest = |message: &Node| scan::highest_level("skep.v1.Node", &message.encode_to_vec());
+    let highest =
+        |message: &Node| scan::highest_field_level("skep.v1.Node", &message.encode_to_vec());
     let mut node = crate::testing::node("n1");
     let spec = node.spec.get_or_insert_default();
     spec.labels.insert("zone".to_owned(), "eu".to_owned());
     assert_eq!(highest(&node), Some(1));
     node.manager.get_or_insert_default().level = 2;
     assert_eq!(highest(&node), Some(2));
-    assert_eq!(scan::highest_level("skep.v1.Node", b"\xff"), None);
+    assert_eq!(scan::highest_field_level("skep.v1.Node", b"\xff"), None);
 }
 
 #[test]
@@ -182,7 +194,7 @@ fn outdated_hosts_are_listed() {
         level: 2,
         path: "create_service.spec.task.gpus".to_owned(),
     };
-    let error = unsupported_error(&newer, &behind);
+    let error = outdated_managers_error(&newer, &behind);
     assert_eq!(error.field, "task.gpus");
     assert!(error.message.contains("alpha (skep 0.1.0)"), "{error}");
 }

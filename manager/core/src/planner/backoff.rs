@@ -29,7 +29,7 @@ pub(super) fn failed_before_running(task: &Task, ran_ns: Option<Nanos>) -> bool 
     let container = task.container_status();
     match task.state() {
         TaskState::Rejected => true,
-        TaskState::Failed if order::has_timed_out(task) => true,
+        TaskState::Failed if order::has_dependency_wait_timed_out(task) => true,
         // A container without an exit code was created but never started.
         TaskState::Failed => ran_ns.is_none() && container.is_some_and(|c| c.exit_code.is_none()),
         _ => false,

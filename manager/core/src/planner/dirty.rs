@@ -12,7 +12,9 @@ use super::settings::{
     configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
 };
 use crate::state::service::{is_singleton, sleep};
-use crate::state::volume::{changed_volume_names, current_node_id, nodes_equal_ignoring_volumes};
+use crate::state::volume::{
+    changed_volume_names, current_copy_node_id, nodes_equal_ignoring_volumes,
+};
 use crate::state::{
     AppliedTransaction, Id, Nanos, ObjectChange, SlotKey, World, backup, update_phase,
 };
@@ -117,8 +119,8 @@ impl DirtySet {
                 ObjectChange::Volume(before, after) => {
                     let name = changed.key().1;
                     self.volumes.insert(name.to_owned());
-                    if before.as_deref().and_then(current_node_id)
-                        != after.as_deref().and_then(current_node_id)
+                    if before.as_deref().and_then(current_copy_node_id)
+                        != after.as_deref().and_then(current_copy_node_id)
                     {
                         self.relocated.insert(name.to_owned());
                     }
@@ -176,7 +178,7 @@ impl DirtySet {
         if let (Some(before), Some(after)) = (before, after) {
             self.slots.extend(slots_with_changed_holds(before, after));
         }
-        let began = update_phase::started_at;
+        let began = update_phase::active_update_started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
         // Settings that control how tasks leave their nodes.
         let moves = |s: &'_ Service| {

@@ -16,7 +16,7 @@ use super::draft::PlanDraft;
 use super::lookup::is_down_or_gone;
 use crate::state::World;
 use crate::state::service::pins_slots_to_nodes;
-use crate::state::volume::current_node_id;
+use crate::state::volume::current_copy_node_id;
 
 /// Returns the home node of a slot, which has its volume.
 pub(super) fn slot_home_node(service: &Service, slot: u64) -> Option<&str> {
@@ -48,7 +48,7 @@ pub(super) fn pinned_node(world: &World, task: &Task) -> Option<String> {
 pub(super) fn home_node_from_tasks(world: &World, records: &[Arc<Task>]) -> Option<String> {
     let mut kept = records.iter().filter(|t| t.desired() != TaskState::Remove);
     if let Some(volume) = kept.next_back().and_then(|task| slot_volume(world, task)) {
-        let node = current_node_id(volume).filter(|id| world.node(id).is_some());
+        let node = current_copy_node_id(volume).filter(|id| world.node(id).is_some());
         return Some(node.unwrap_or_default().to_owned());
     }
     let has_started = |task: &&Arc<Task>| {
@@ -61,7 +61,7 @@ pub(super) fn home_node_from_tasks(world: &World, records: &[Arc<Task>]) -> Opti
 
 impl Planner {
     /// Marks the services with a home node that was removed, so that they drop it.
-    pub(super) fn mark_services_pinned_to_node(&mut self, draft: &PlanDraft, node_id: &str) {
+    pub(super) fn mark_dirty_if_home_node_removed(&mut self, draft: &PlanDraft, node_id: &str) {
         if draft.world.node(node_id).is_some() {
             return;
         }

@@ -14,11 +14,11 @@ impl Planner {
     pub(super) fn orchestrate_service(&mut self, draft: &mut PlanDraft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Service(service_id.into()));
-        self.clear_wake_failure(draft, service_id);
+        self.clear_scale_from_zero_failure(draft, service_id);
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        self.order.mark_dependents(service_id);
+        self.order.mark_dependents_dirty(service_id);
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {

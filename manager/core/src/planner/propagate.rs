@@ -9,7 +9,9 @@ use skep_proto::v1::{Node, Resources, Task, TaskState};
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
-use super::fit::generic::{AllocationsByKind, adjust_allocated_resources, is_still_available};
+use super::fit::generic::{
+    AllocationsByKind, adjust_allocated_resources, node_still_has_resources,
+};
 use super::lookup::is_active_node;
 use super::settings::rebalance_settings;
 use super::slot::orphan_deadline;
@@ -27,8 +29,8 @@ impl Planner {
         }
         self.usage.watch_services = !self.affinities.is_empty();
         self.queue.handle_service_change(&draft.world, service_id);
-        self.update_start_order(draft, service_id);
-        self.mark_volumes_of_service(draft, service_id);
+        self.sync_service_dependencies(draft, service_id);
+        self.mark_service_volumes_dirty(draft, service_id);
         // After the change, waiting tasks may be pinned to another node, or to none.
         let waiting = draft.world.tasks_of_service(service_id);
         let waiting = waiting.filter(|t| t.state() < TaskState::Assigned);
@@ -70,8 +72,8 @@ impl Planner {
             self.dirty.set_timer(at, TimerTarget::Node(node_id.into()));
         }
         self.mark_all_for_rebalance(draft);
-        self.mark_services_pinned_to_node(draft, node_id);
-        self.mark_volumes_of_node(draft, node_id);
+        self.mark_dirty_if_home_node_removed(draft, node_id);
+        self.mark_node_volumes_dirty(draft, node_id);
         if let Some(node) = draft.world.node(node_id)
             && is_active_node(node)
         {
@@ -108,7 +110,7 @@ impl Planner {
             if too_much
                 || wants.check_constraints(node).is_err()
                 || wants.check_permissions(node).is_err()
-                || !is_still_available(&task.generic, node, &taken)
+                || !node_still_has_resources(&task.generic, node, &taken)
             {
                 unfit.push(task.id().into());
             } else {

@@ -15,7 +15,7 @@ use crate::state::{SlotKey, World};
 
 /// Whether the task record is from before its service was stopped or asleep, and the service runs
 /// again with fewer slots.
-fn is_leftover_task(world: &World, task: &Task) -> bool {
+fn is_obsolete_surplus_task(world: &World, task: &Task) -> bool {
     world.service(&task.service_id).is_some_and(|s| {
         let runs = !s.is_stopped() && !is_scaled_to_zero(s);
         task.slot > s.replicas() && runs && is_from_earlier_epoch(s, task) && is_finished(task)
@@ -32,7 +32,7 @@ pub(super) fn is_task_record_obsolete(world: &World, task: &Task) -> bool {
 }
 
 /// Whether a task record is kept only as far as the history limit allows.
-pub(super) fn is_history(task: &Task) -> bool {
+pub(super) fn is_history_record(task: &Task) -> bool {
     is_finished(task) && !task.should_run()
 }
 
@@ -41,7 +41,8 @@ impl Planner {
     pub(super) fn reap_slot(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
         for task in draft.slot_tasks(key) {
-            if is_task_record_obsolete(&draft.world, &task) || is_leftover_task(&draft.world, &task)
+            if is_task_record_obsolete(&draft.world, &task)
+                || is_obsolete_surplus_task(&draft.world, &task)
             {
                 self.delete_task_record(draft, &task);
             } else {
@@ -59,7 +60,7 @@ impl Planner {
         let goes_on = kept.last().is_some_and(|task| !task.is_placed()) && newest.any(is_held);
         let limit = limit.max(1).saturating_add(usize::from(goes_on));
         let excess = kept.len().saturating_sub(limit);
-        for task in kept.iter().filter(|t| is_history(t)).take(excess) {
+        for task in kept.iter().filter(|t| is_history_record(t)).take(excess) {
             self.delete_task_record(draft, task);
         }
     }

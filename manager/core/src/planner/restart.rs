@@ -111,7 +111,7 @@ impl Planner {
             newest = Some(because);
             if let TaskActionCause::Ended(_) = because {
                 let since = self.dirty.ran_since.get(task.id()).copied();
-                update::count_failure(draft, service, &task, since);
+                update::record_update_failure(draft, service, &task, since);
             }
             if because == TaskActionCause::NodeUnfit {
                 self.record_constraint_rejection(draft, &task);
@@ -249,7 +249,7 @@ impl Planner {
             let held_up = records.iter().filter(holds_up);
             let deadlines = held_up.map(|t| predecessor_stop_deadline(service, task, t));
             let at = deadlines.fold(task.start_at_ns, Nanos::max);
-            let at = at.max(self.fenced_start_time(draft, service, task));
+            let at = at.max(self.resolve_fencing_deadline(draft, service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
                     self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));
@@ -257,7 +257,7 @@ impl Planner {
                 continue;
             }
             self.patch_task(draft, task.id(), |patch| {
-                patch.set_desired(task.target_state());
+                patch.set_desired(task.desired_state_after_start());
                 patch.start_at_ns = Some(0);
             });
             let task = task.short_name();

@@ -31,7 +31,7 @@ impl Planner {
     }
 
     /// Wakes the service with this name if it sleeps, because tasks of `dependent` wait for it.
-    pub(super) fn wake_dependency(
+    pub(super) fn scale_dependency_from_zero(
         &mut self,
         draft: &mut PlanDraft,
         name: &str,
@@ -48,7 +48,11 @@ impl Planner {
     }
 
     /// Drops the failure of a service's last start once it is awake again.
-    pub(super) fn clear_wake_failure(&mut self, draft: &mut PlanDraft, service_id: &str) {
+    pub(super) fn clear_scale_from_zero_failure(
+        &mut self,
+        draft: &mut PlanDraft,
+        service_id: &str,
+    ) {
         let has_failed = |s: &Service| s.sleep.iter().any(|sleep| !sleep.failure.is_empty());
         let service = draft.service(service_id);
         let Some(service) = service.filter(|s| has_failed(s) && s.replicas() > 0) else {

@@ -199,7 +199,7 @@ impl Planner {
         if service.is_on_standby() {
             task.set_desired(TaskState::Ready);
         }
-        volumes::prepare_task(&draft.world, service, &mut task, draft.now);
+        volumes::init_task_volumes_and_fencing(&draft.world, service, &mut task, draft.now);
         draft.reasons.push(DecisionReason::Created {
             task: task.short_name(),
             because: new.because,

@@ -162,7 +162,7 @@ impl Planner {
         let summary = match service {
             Some(service) if !records.is_empty() || held_until.is_some() => {
                 let wants = self.cached_requirements(service, service.template_version);
-                Some(build_summary(draft, service, &wants, key, records))
+                Some(build_slot_summary(draft, service, &wants, key, records))
             }
             _ => None,
         };
@@ -184,7 +184,7 @@ impl Planner {
     }
 }
 
-fn build_summary(
+fn build_slot_summary(
     draft: &PlanDraft,
     service: &Service,
     wants: &TaskRequirements,
@@ -218,7 +218,7 @@ fn slot_update_state(
         return SlotUpdateState::Current;
     }
     let outdated = |task: &Task| is_task_outdated(&draft.world, service, wants, task);
-    if let Some(began) = update_phase::started_at(service) {
+    if let Some(began) = update_phase::active_update_started_at(service) {
         // If the previous task template came back to the slot, only later tasks count for its turn.
         let older = |t: &Arc<Task>| t.template_version != service.template_version;
         let turn = records.iter().rposition(older).map_or(0, |at| at + 1);

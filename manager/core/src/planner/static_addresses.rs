@@ -15,7 +15,7 @@ use super::{Planner, addresses};
 impl Planner {
     /// Returns those tasks of a group whose chosen addresses are
     /// free. The others are retried when addresses are released.
-    pub(super) fn tasks_with_free_addresses(
+    pub(super) fn filter_by_free_static_addresses(
         &mut self,
         draft: &PlanDraft,
         group: &TaskGroup,

@@ -87,12 +87,12 @@ impl Planner {
     }
 
     pub(super) fn sync_task(&mut self, draft: &PlanDraft, id: &Id) {
-        self.sync_task_record(draft, id, draft.world.task(id).map(|task| &**task));
+        self.sync_task_indexes(draft, id, draft.world.task(id).map(|task| &**task));
     }
 
     /// Updates resource usage, start order and queue for a task; `None` when its record was
     /// deleted.
-    pub(super) fn sync_task_record(&mut self, draft: &PlanDraft, id: &Id, task: Option<&Task>) {
+    pub(super) fn sync_task_indexes(&mut self, draft: &PlanDraft, id: &Id, task: Option<&Task>) {
         self.usage.sync_task(id, task, draft.now);
         let held = self.order.sync_task(&draft.world, id, task)
             || task.is_some_and(must_wait_before_scheduling);

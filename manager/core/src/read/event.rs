@@ -102,7 +102,7 @@ impl EventFilter {
     }
 
     fn matches_kind(&self, kind: Kind) -> bool {
-        (self.tasks || kind != Kind::Task) && self.terms.matches_word("type", kind.word())
+        (self.tasks || kind != Kind::Task) && self.terms.matches_ignoring_case("type", kind.word())
     }
 
     /// Whether the event passes the filter.
@@ -118,7 +118,7 @@ impl EventFilter {
         };
         let (terms, action) = (&self.terms, action_name(event.action()));
         self.matches_kind(event.kind())
-            && terms.matches_word("event", action)
+            && terms.matches_ignoring_case("event", action)
             && terms.matches_all_labels("label", Some(&happened.labels))
             && (self.nodes.is_empty() || is(&self.nodes, &happened.node_id, Kind::Node))
             && (self.services.is_empty() || is(&self.services, &happened.service_id, Kind::Service))

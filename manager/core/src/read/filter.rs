@@ -53,7 +53,7 @@ impl FilterTerms {
     }
 
     /// Whether `key` was not given, or `word` is one of its values, ignoring case.
-    pub fn matches_word(&self, key: &str, word: &str) -> bool {
+    pub fn matches_ignoring_case(&self, key: &str, word: &str) -> bool {
         self.matches_any(key, |wanted| word.eq_ignore_ascii_case(wanted))
     }
 

@@ -42,7 +42,7 @@ pub fn get(world: &World, view: &LiveManagerStatus, request: &GetRequest) -> Res
 }
 
 /// Returns the object if its version in `world` is still the one given in `request`.
-pub fn get_at_version(
+pub fn get_if_version_matches(
     world: &World,
     view: &LiveManagerStatus,
     request: &GetRequest,
@@ -148,8 +148,8 @@ fn filter_nodes<'a>(
                 || terms.matches_prefix("name", resolve::node_name(node)))
             && terms.matches_all_labels("label", engine.map(|e| &e.labels))
             && terms.matches_all_labels("node.label", spec.map(|s| &s.labels))
-            && terms.matches_word("role", node.desired_role().word())
-            && terms.matches_word("membership", "accepted")
+            && terms.matches_ignoring_case("role", node.desired_role().word())
+            && terms.matches_ignoring_case("membership", "accepted")
     }))
 }
 
@@ -202,8 +202,8 @@ fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'
             && terms.matches_substring("name", network.name())
             && terms.matches_all_labels("label", spec.map(|s| &s.labels))
             && terms.matches_any("driver", |d| spec.is_some_and(|s| s.driver == d))
-            && terms.matches_word("scope", "swarm")
-            && terms.matches_word("type", "custom")
+            && terms.matches_ignoring_case("scope", "swarm")
+            && terms.matches_ignoring_case("type", "custom")
             && terms.matches_flag("dangling", !used.contains(network.id()))
     };
     Ok(world.networks().filter(fits).collect())
@@ -223,8 +223,8 @@ fn filter_services<'a>(
         terms.matches_prefix("id", service.id())
             && terms.matches_prefix("name", service.name())
             && terms.matches_service_labels(Some(service))
-            && terms.matches_word("mode", mode)
-            && terms.matches_word("runtime", "container")
+            && terms.matches_ignoring_case("mode", mode)
+            && terms.matches_ignoring_case("runtime", "container")
     }))
 }
 
@@ -283,7 +283,7 @@ fn filter_tasks<'a>(
                 && terms.matches_any("desired-state", |word| {
                     TaskState::from_word(word) == Some(task.desired())
                 })
-                && terms.matches_word("runtime", "container")
+                && terms.matches_ignoring_case("runtime", "container")
                 && terms.matches_flag("_up-to-date", current)
         })
         .collect();

@@ -10,7 +10,7 @@ mod list;
 pub mod volumes;
 
 pub use event::{EventFilter, FilterableEvent, leader_events, non_task_events, transaction_events};
-pub use list::{get, get_at_version, list};
+pub use list::{get, get_if_version_matches, list};
 
 use std::collections::BTreeMap;
 

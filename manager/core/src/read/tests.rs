@@ -6,7 +6,8 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
 use super::{
-    EventFilter, LiveManagerStatus, get, get_at_version, leader_events, list, transaction_events,
+    EventFilter, LiveManagerStatus, get, get_if_version_matches, leader_events, list,
+    transaction_events,
 };
 use crate::resolve;
 use crate::state::AppliedTransaction;
@@ -276,7 +277,7 @@ fn stale_state_serves_a_read_of_a_version_it_holds() {
             reference: "web".to_owned(),
             version,
         };
-        get_at_version(&swarm.world, &view(), &request)
+        get_if_version_matches(&swarm.world, &view(), &request)
     };
     assert_eq!(at(version).unwrap().kind(), Some(Kind::Service));
     assert_eq!([at(0), at(version + 1)], [None, None]);

@@ -36,7 +36,7 @@ use skep_proto::v1::{Asker, Change, Cluster, ContextRole, Object, Service, Task,
 use skep_proto::{Error, Result};
 
 pub use audited_read::AuditedRead;
-pub use write_action::{WriteAction, describe_container_access};
+pub use write_action::{WriteAction, classify_container_access};
 
 pub use crate::compat::rights::*;
 use crate::state::World;
@@ -143,7 +143,7 @@ impl Rights {
 
     /// Refuses a write that the role or its scope does not allow. If that depends on its outcome,
     /// `simulate` is called for the changes that it would make; `None` if it would fail.
-    pub(crate) fn authorize_write_with(
+    pub(crate) fn authorize_write_by_simulation(
         &self,
         world: &World,
         verb: &Verb,
@@ -204,7 +204,7 @@ impl Rights {
 
     /// Refuses a connection to a container that the role does not allow.
     pub fn check_container_access(&self, what: Option<&What>) -> Result<()> {
-        let (least, action, _) = describe_container_access(what);
+        let (least, action, _) = classify_container_access(what);
         self.require_role(least, action)
     }
 

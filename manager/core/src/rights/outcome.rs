@@ -85,7 +85,7 @@ impl WriteAuthorizer<'_> {
                     .try_for_each(|old| rights.check_service_scope(old))?;
                 let Some(new) = new else { return Ok(()) };
                 self.check_service(old.as_deref(), new)
-                    .map_err(|error| error.or_on(format!("service {}", new.name())))
+                    .map_err(|error| error.with_default_object(format!("service {}", new.name())))
             }
             ObjectChange::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
                 let service = world.service(&task.service_id);
@@ -140,10 +140,10 @@ impl WriteAuthorizer<'_> {
             old: old.and_then(|old| old.spec.as_ref()),
             spec,
         };
-        let rules = self.table.rules_for("ServiceSpec", spec)?;
+        let rules = self.table.required_rules_for_spec("ServiceSpec", spec)?;
         rules
             .into_iter()
-            .try_for_each(|rule| candidate.apply_rule(rule))
+            .try_for_each(|rule| candidate.check_rule(rule))
     }
 
     /// Refuses to take a total beyond its limit, or further beyond it.
@@ -196,7 +196,7 @@ impl WriteAuthorizer<'_> {
         }
         let Some(old) = old else {
             return new.map_or(Ok(()), |new| {
-                self.table.rules_for("FileSpec", new.file())?;
+                self.table.required_rules_for_spec("FileSpec", new.file())?;
                 // A new revision is judged with the one that it supersedes.
                 match file::find_by_name(world, kind, new.name()) {
                     Some(earlier) => check_same_kube_object(earlier.file(), new.file()),
@@ -231,8 +231,11 @@ impl WriteAuthorizer<'_> {
         let Some(spec) = &new.spec else { return Ok(()) };
         self.rights
             .check_new_name(self.before, "network", new.name(), new.owner_stack())?;
-        let mut found = self.table.rules_for("NetworkSpec", spec)?.into_iter();
-        found.try_for_each(|rule| rules::apply_network_rule(rule, self.before, spec))
+        let mut found = self
+            .table
+            .required_rules_for_spec("NetworkSpec", spec)?
+            .into_iter();
+        found.try_for_each(|rule| rules::check_network_spec_rule(rule, self.before, spec))
     }
 }
 
@@ -284,6 +287,6 @@ fn unmet_quota_requirement(quota: Quota, service: &Service) -> Option<String> {
         return Some("job runs do not overlap".to_owned());
     }
     let is_unset =
-        quota != Quota::Replicas && quota.container_amounts(spec).any(|amount| amount == 0);
+        quota != Quota::Replicas && quota.usage_per_container(spec).any(|amount| amount == 0);
     is_unset.then(|| format!("every container sets --{}", quota.name()))
 }

@@ -90,7 +90,7 @@ fn unknown_rule_error(rule: &str) -> Error {
 
 impl ProposedSpec<'_> {
     /// Applies the rule of this name.
-    pub fn apply_rule(&self, rule: &str) -> Result<()> {
+    pub fn check_rule(&self, rule: &str) -> Result<()> {
         match rule {
             "capabilities" => self.check_capabilities(),
             "labels" => self.check_labels(),
@@ -358,7 +358,7 @@ fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Opt
 }
 
 /// Applies the rule of this name to a new network.
-pub(super) fn apply_network_rule(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
+pub(super) fn check_network_spec_rule(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
     if rule != "subnets" {
         return Err(unknown_rule_error(rule));
     }

@@ -69,7 +69,11 @@ impl<'a> FieldAccessTable<'a> {
 
     /// Returns the rules for the fields that a spec sets, or refuses one that is an operator's.
     /// `name` is the spec's message.
-    pub fn rules_for(&self, name: &str, spec: &impl Message) -> Result<BTreeSet<&'a str>> {
+    pub fn required_rules_for_spec(
+        &self,
+        name: &str,
+        spec: &impl Message,
+    ) -> Result<BTreeSet<&'a str>> {
         let name = format!("skep.v1.{name}");
         let spec = to_dynamic(&name, spec).ok_or_else(|| {
             Error::internal(format!("cannot check access to the fields of {name}"))

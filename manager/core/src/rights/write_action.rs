@@ -86,7 +86,7 @@ impl WriteAction {
             Verb::RebalanceService(verb) => (Deployer, "service rebalance", service(&verb.service)),
             Verb::HoldSlot(verb) => (Operator, "volume hold", service(&verb.service)),
             Verb::ChangeVolume(verb) => {
-                let (least, action) = describe_volume_action(verb.action.as_ref());
+                let (least, action) = classify_volume_action(verb.action.as_ref());
                 (least, action, verb.name.clone())
             }
             Verb::RunBackup(verb) if verb.volume.is_empty() => {
@@ -135,7 +135,7 @@ impl WriteAction {
                 (Administrator, "swarm join-token rm", id)
             }
             Verb::UpdateCluster(verb) => {
-                let (least, action) = describe_cluster_update(world, verb);
+                let (least, action) = classify_cluster_update(world, verb);
                 (least, action, String::new())
             }
             Verb::RotateRootCa(_) => (Administrator, "swarm ca --rotate", String::new()),
@@ -170,7 +170,7 @@ impl WriteAction {
     }
 }
 
-fn describe_volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
+fn classify_volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
     match action {
         // Deleting a claim of Kubernetes' API, which a deployer may do in its stacks.
         Some(VolumeAction::Discard(discard)) if discard.when_unused && discard.node.is_empty() => {
@@ -190,7 +190,7 @@ fn describe_volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'stat
 
 /// Settings are an operator's; join tokens, the unlock key and certificates an administrator's, and
 /// so are backups, which have all of these, and whose command runs on managers.
-fn describe_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole, &'static str) {
+fn classify_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole, &'static str) {
     if verb.rotate_worker_token || verb.rotate_manager_token {
         return (Administrator, "swarm join-token --rotate");
     }
@@ -218,7 +218,7 @@ fn describe_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole,
 
 /// Returns the least role for a connection to a container, its name, and the program that it runs.
 /// The program's arguments and variables may contain secrets, and are left out.
-pub fn describe_container_access(what: Option<&What>) -> (ContextRole, &'static str, &str) {
+pub fn classify_container_access(what: Option<&What>) -> (ContextRole, &'static str, &str) {
     match what {
         Some(What::Exec(exec)) => {
             let program = exec.command.first().map_or("", String::as_str);

@@ -115,7 +115,7 @@ impl World {
     /// Applies a transaction that only stores this task, without copying it.
     pub fn apply_task(&mut self, task: Task, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
-        applied.changed.push(self.bump_version(task, at_ns));
+        applied.changed.push(self.upsert_with_new_meta(task, at_ns));
         applied
     }
 
@@ -210,7 +210,7 @@ impl World {
 
     fn put_row<T: TableRow>(&mut self, new: T, at_ns: Option<i64>) -> ObjectChange {
         match at_ns {
-            Some(at_ns) => self.bump_version(new, at_ns),
+            Some(at_ns) => self.upsert_with_new_meta(new, at_ns),
             None => self.upsert_object(new),
         }
     }
@@ -218,7 +218,7 @@ impl World {
     /// Stores an object with new metadata. The spec's version changes only if the spec did, or if
     /// the object came with a newer version. Otherwise an operator's update would fail as outdated
     /// whenever the object's progress was stored.
-    fn bump_version<T: TableRow>(&mut self, mut new: T, at_ns: i64) -> ObjectChange {
+    fn upsert_with_new_meta<T: TableRow>(&mut self, mut new: T, at_ns: i64) -> ObjectChange {
         let before = T::find_by_id(self, new.id());
         let (given, old) = (new.meta(), before.as_deref().map(T::meta));
         let same_spec = before.as_deref().is_some_and(|b| b.same_spec(&new));

@@ -128,7 +128,7 @@ pub fn next_due_time(cron: &str, timezone: &str, after: Nanos) -> Nanos {
 }
 
 /// Plans the next backup after the schedule `before` was replaced by that of `cluster`.
-pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
+pub fn reschedule_backup(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
     let Some(new) = cluster_backup_schedule(cluster).cloned() else {
         cluster.backup = None;
         return;
@@ -148,7 +148,7 @@ pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: N
 
 /// Computes the next due time again after a correction of the clock, unless a backup is owed.
 /// `now` is the corrected time, `by` the correction.
-pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
+pub(super) fn adjust_schedule_for_clock_step(cluster: &mut Cluster, by: Nanos, now: Nanos) {
     let Some(schedule) = cluster_backup_schedule(cluster).cloned() else {
         return;
     };
@@ -157,7 +157,7 @@ pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
     }
 }
 
-/// Corrects a due time, as [`shift_schedule`] does. `next` returns the first one after another time.
+/// Corrects a due time, as [`adjust_schedule_for_clock_step`] does. `next` returns the first one after another time.
 pub(super) fn shift_due_time(
     status: &mut BackupStatus,
     by: Nanos,

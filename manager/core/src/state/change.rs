@@ -52,7 +52,12 @@ pub(crate) fn request_task_removal(id: &str) -> Change {
 }
 
 /// Returns the patch that gives a task a final state which its node will never report.
-pub(crate) fn end_task(task: &Task, state: TaskState, message: &str, now: Nanos) -> TaskPatch {
+pub(crate) fn terminal_status_patch(
+    task: &Task,
+    state: TaskState,
+    message: &str,
+    now: Nanos,
+) -> TaskPatch {
     TaskPatch {
         id: task.id().to_owned(),
         status: Some(TaskStatus {

@@ -112,7 +112,7 @@ fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
 
 /// Returns the ids of all secrets and configs that a service may still need: for its spec,
 /// for a rollback to the previous one, and for tasks of older templates.
-pub fn ids_retained_by_service(service: &Service) -> BTreeSet<&str> {
+pub fn retained_secret_and_config_ids(service: &Service) -> BTreeSet<&str> {
     let specs = service.spec.iter().chain(&service.previous_spec);
     let tasks = service.templates.iter().flat_map(|t| &t.task);
     let files = tasks
@@ -153,7 +153,7 @@ pub(crate) fn services_using<'a>(
 }
 
 /// Returns the names of services whose current spec refers to the secret or config.
-pub fn referencing_services(world: &World, id: &str) -> BTreeSet<String> {
+pub fn names_of_services_using(world: &World, id: &str) -> BTreeSet<String> {
     let services = services_using(world, id);
     services.map(|service| service.name().to_owned()).collect()
 }
@@ -201,8 +201,8 @@ pub fn unreferenced_revisions<'a>(
     let mut changing: BTreeSet<&str> = BTreeSet::new();
     for (before, after) in changes {
         changing.insert(before.id());
-        dropped.extend(ids_retained_by_service(before));
-        kept.extend(after.into_iter().flat_map(ids_retained_by_service));
+        dropped.extend(retained_secret_and_config_ids(before));
+        kept.extend(after.into_iter().flat_map(retained_secret_and_config_ids));
     }
     let others = |id: &str| {
         let mut keeping = world.services_retaining_file(id);

@@ -13,7 +13,7 @@ use skep_proto::v1::{
     Cluster, Config, KubeObject, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
 };
 
-use super::file::ids_retained_by_service;
+use super::file::retained_secret_and_config_ids;
 use super::id::Id;
 use super::network::AddressBitmap;
 use super::network::attached::{AttachmentIndex, is_attachable};
@@ -170,7 +170,7 @@ impl Index {
             BTreeSet::from([grant_name(s.owner_stack()).to_owned()])
         });
         reindex_keys(&mut self.services_by_file, change, |s| {
-            let files = ids_retained_by_service(s);
+            let files = retained_secret_and_config_ids(s);
             files.into_iter().map(str::to_owned).collect()
         });
         reindex_keys(&mut self.publishers, change, owned_ports);
@@ -188,12 +188,12 @@ impl Index {
         }
         let old = before.map_or(&[][..], |s| s.virtual_addresses.as_slice());
         let new = after.map_or(&[][..], |s| s.virtual_addresses.as_slice());
-        self.update_addresses(&id, &id, old, new);
+        self.reindex_addresses(&id, &id, old, new);
     }
 
     /// Updates the address indexes after an address change of `holder`: the service or one of its
     /// tasks.
-    fn update_addresses(
+    fn reindex_addresses(
         &mut self,
         holder: &Id,
         service: &Id,
@@ -246,8 +246,8 @@ impl Index {
 
     pub fn reindex_network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {
         let change = [before, after];
-        reindex_members(&mut self.attached.attachable, change, is_attachable);
-        reindex_members(&mut self.removed_networks, change, |n| n.removed);
+        reindex_filtered_set(&mut self.attached.attachable, change, is_attachable);
+        reindex_filtered_set(&mut self.removed_networks, change, |n| n.removed);
         if let Some(old) = before.filter(|n| !n.removed) {
             self.network_by_name.remove(&old.name().to_lowercase());
             if old.is_ingress() {
@@ -276,7 +276,7 @@ impl Index {
         reindex_keys(&mut self.volumes_by_service, change, |volume| {
             BTreeSet::from([Id::from(volume.service_id.as_str())])
         });
-        reindex_members(&mut self.busy_volumes, change, has_pending_work);
+        reindex_filtered_set(&mut self.busy_volumes, change, has_pending_work);
     }
 
     pub fn reindex_node(&mut self, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
@@ -292,7 +292,7 @@ impl Index {
         reindex_keys(&mut self.nodes_by_hostname, [before, after], |node| {
             BTreeSet::from([node.hostname().to_lowercase()])
         });
-        reindex_members(&mut self.managers, [before, after], |n| n.manager.is_some());
+        reindex_filtered_set(&mut self.managers, [before, after], |n| n.manager.is_some());
     }
 
     pub fn reindex_task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
@@ -302,7 +302,7 @@ impl Index {
             && old != new
         {
             let service = task.service_id.as_str().into();
-            self.update_addresses(&task.id().into(), &service, old, new);
+            self.reindex_addresses(&task.id().into(), &service, old, new);
         }
         let holds = |task: &&Arc<Task>| task.is_placed() && !task.is_terminal();
         index_mounts(&mut self.tasks_by_volume, before, after);
@@ -365,7 +365,7 @@ fn reindex_keys<T: Identified, K: Ord + Clone>(
 }
 
 /// Updates the set of objects for which `is_member` holds, after a change of one object.
-fn reindex_members<T: Identified>(
+fn reindex_filtered_set<T: Identified>(
     members: &mut OrdSet<Id>,
     [before, after]: [Option<&Arc<T>>; 2],
     is_member: fn(&T) -> bool,

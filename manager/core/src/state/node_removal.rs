@@ -3,7 +3,7 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, Node, RemovedNode, TaskState};
 
-use super::change::{end_task, patch_task, put_change, remove};
+use super::change::{patch_task, put_change, remove, terminal_status_patch};
 use super::{Nanos, SECOND_NS, World, cluster};
 
 /// How long a removed node is refused after its certificate has expired, because clocks differ.
@@ -15,7 +15,7 @@ pub(crate) fn removal_changes(world: &World, node: &Node, now: Nanos, why: &str)
     let id = node.id();
     let tasks = world.tasks_on_node(id).filter(|t| !t.is_terminal());
     let message = "Task belonged to a node that has been deleted";
-    let orphaned = tasks.map(|task| end_task(task, TaskState::Orphaned, message, now));
+    let orphaned = tasks.map(|task| terminal_status_patch(task, TaskState::Orphaned, message, now));
     let mut changes: Vec<Change> = orphaned.map(patch_task).collect();
     changes.push(remove(Kind::Node, id));
     if let Some(stored) = world.cluster() {

@@ -26,7 +26,7 @@ impl World {
     }
 
     /// Returns the level to which the state has to rise because there are deployers to confine.
-    pub fn level_needed_for_owners(&self) -> Option<u32> {
+    pub fn schema_level_needed_for_owners(&self) -> Option<u32> {
         let mut contexts = self.cluster().into_iter().flat_map(|c| &c.contexts);
         let has_deployer =
             contexts.any(|c| c.role() == ContextRole::Deployer && c.revoked_at_ns == 0);

@@ -26,8 +26,8 @@ fn shift_timestamp(at: &mut Nanos, by: Nanos) {
     }
 }
 
-fn shift_cluster(cluster: &mut Cluster, by: Nanos, now: Nanos) {
-    backup::shift_schedule(cluster, by, now);
+fn shift_cluster_timestamps(cluster: &mut Cluster, by: Nanos, now: Nanos) {
+    backup::adjust_schedule_for_clock_step(cluster, by, now);
     if let Some(watch) = &mut cluster.watch {
         shift_timestamp(&mut watch.since_ns, by);
         shift_timestamp(&mut watch.at_ns, by);
@@ -44,13 +44,13 @@ fn shift_backup_times(status: &mut BackupStatus, by: Nanos) {
     }
 }
 
-fn shift_node(node: &mut Node, by: Nanos) {
+fn shift_node_timestamps(node: &mut Node, by: Nanos) {
     if let Some(status) = &mut node.status {
         shift_timestamp(&mut status.since_ns, by);
     }
 }
 
-fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
+fn shift_service_timestamps(service: &mut Service, by: Nanos, now: Nanos) {
     shift_timestamp(&mut service.resumed_at_ns, by);
     if let Some(sleep) = &mut service.sleep {
         shift_timestamp(&mut sleep.at_ns, by);
@@ -96,7 +96,7 @@ fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
     }
 }
 
-fn shift_volume(volume: &mut SwarmVolume, by: Nanos) {
+fn shift_volume_timestamps(volume: &mut SwarmVolume, by: Nanos) {
     shift_timestamp(&mut volume.emptied_at_ns, by);
     if let Some(backup) = &mut volume.backup {
         shift_timestamp(&mut backup.at_ns, by);
@@ -108,7 +108,7 @@ fn shift_volume(volume: &mut SwarmVolume, by: Nanos) {
     }
 }
 
-fn shift_task(task: &mut Task, by: Nanos, now: Nanos) {
+fn shift_task_timestamps(task: &mut Task, by: Nanos, now: Nanos) {
     shift_timestamp(&mut task.start_at_ns, by);
     for at in task.restarts.iter_mut().flat_map(|r| &mut r.at_ns) {
         shift_timestamp(at, by);
@@ -117,11 +117,11 @@ fn shift_task(task: &mut Task, by: Nanos, now: Nanos) {
         shift_timestamp(&mut verdict.at_ns, by);
     }
     if let Some(status) = &mut task.status {
-        shift_task_status(status, by, now);
+        shift_task_status_timestamps(status, by, now);
     }
 }
 
-fn shift_task_status(status: &mut TaskStatus, by: Nanos, now: Nanos) {
+fn shift_task_status_timestamps(status: &mut TaskStatus, by: Nanos, now: Nanos) {
     shift_timestamp(&mut status.applied_at_ns, by);
     // States after `Assigned` have a time by the node's own clock.
     if status.state() <= TaskState::Assigned || status.at_ns > now {
@@ -141,18 +141,38 @@ impl World {
         let configs: Vec<Arc<Config>> = self.configs_and_kube_objects(|_, _| true);
         let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
         let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
-        self.shift_objects(clusters, by, |c| shift_cluster(c, by, now), &mut changed);
-        self.shift_objects(nodes, by, |n| shift_node(n, by), &mut changed);
-        self.shift_objects(services, by, |s| shift_service(s, by, now), &mut changed);
-        self.shift_objects(tasks, by, |t| shift_task(t, by, now), &mut changed);
-        self.shift_objects(secrets, by, |_| {}, &mut changed);
-        self.shift_objects(configs, by, |_| {}, &mut changed);
-        self.shift_objects(networks, by, |_| {}, &mut changed);
-        self.shift_objects(volumes, by, |v| shift_volume(v, by), &mut changed);
+        self.shift_object_timestamps(
+            clusters,
+            by,
+            |c| shift_cluster_timestamps(c, by, now),
+            &mut changed,
+        );
+        self.shift_object_timestamps(nodes, by, |n| shift_node_timestamps(n, by), &mut changed);
+        self.shift_object_timestamps(
+            services,
+            by,
+            |s| shift_service_timestamps(s, by, now),
+            &mut changed,
+        );
+        self.shift_object_timestamps(
+            tasks,
+            by,
+            |t| shift_task_timestamps(t, by, now),
+            &mut changed,
+        );
+        self.shift_object_timestamps(secrets, by, |_| {}, &mut changed);
+        self.shift_object_timestamps(configs, by, |_| {}, &mut changed);
+        self.shift_object_timestamps(networks, by, |_| {}, &mut changed);
+        self.shift_object_timestamps(
+            volumes,
+            by,
+            |v| shift_volume_timestamps(v, by),
+            &mut changed,
+        );
         changed
     }
 
-    fn shift_objects<T: TableRow>(
+    fn shift_object_timestamps<T: TableRow>(
         &mut self,
         all: Vec<Arc<T>>,
         by: Nanos,

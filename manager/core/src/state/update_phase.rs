@@ -21,7 +21,7 @@ pub(crate) fn new_update_status(slots: u64, now: Nanos) -> UpdateStatus {
 }
 
 /// Returns when the active update began; `None` when there is none.
-pub(crate) fn started_at(service: &Service) -> Option<Nanos> {
+pub(crate) fn active_update_started_at(service: &Service) -> Option<Nanos> {
     let status = service.update_status.as_ref()?;
     matches!(
         status.state(),

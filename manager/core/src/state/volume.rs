@@ -10,7 +10,7 @@ use skep_proto::v1::{
 };
 
 use super::change::new_meta;
-use super::service::{current_volumes, is_tracked_volume};
+use super::service::{is_tracked_volume, volumes_for_new_tasks};
 use super::world::rows_with_ids;
 use super::{Id, World};
 use crate::resolve::node_name;
@@ -64,7 +64,7 @@ pub(crate) fn is_single_copy(volume: &SwarmVolume) -> bool {
 }
 
 /// Returns the id of the node with the current copy, which may have been removed.
-pub(crate) fn current_node_id(volume: &SwarmVolume) -> Option<&str> {
+pub(crate) fn current_copy_node_id(volume: &SwarmVolume) -> Option<&str> {
     volume.current_copy().map(|copy| copy.node_id.as_str())
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn owning_service<'a>(
     volume: &SwarmVolume,
 ) -> Option<&'a Arc<Service>> {
     let service = world.service_named(&volume.service_name)?;
-    let mut mounted = current_volumes(service, volume.slot.max(1));
+    let mut mounted = volumes_for_new_tasks(service, volume.slot.max(1));
     mounted
         .any(|(name, _)| name == volume.name)
         .then_some(service)
@@ -164,7 +164,7 @@ impl World {
     }
 
     /// Returns the level to which the state has to rise because a service mounts a named volume.
-    pub fn level_needed_for_volumes(&self) -> Option<u32> {
+    pub fn schema_level_needed_for_volumes(&self) -> Option<u32> {
         if self.supports_volumes() {
             return None;
         }
@@ -222,7 +222,7 @@ impl World {
     }
 
     /// Iterates over the tasks that mount a volume, have a node and have not ended.
-    pub fn tasks_using_volume<'a>(
+    pub fn active_tasks_mounting_volume<'a>(
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
@@ -245,5 +245,5 @@ pub(crate) fn volumes_with_current_copy_on<'a>(
 ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
     world
         .volumes_on_node(node_id)
-        .filter(move |volume| current_node_id(volume) == Some(node_id))
+        .filter(move |volume| current_copy_node_id(volume) == Some(node_id))
 }

@@ -9,7 +9,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, Node, SwarmVolume, VolumeMove};
 
 use super::change::put_change;
-use super::volume::{change_copy_states, current_node_id, make_copy_current, set_copy_state};
+use super::volume::{change_copy_states, current_copy_node_id, make_copy_current, set_copy_state};
 use super::{Nanos, SECOND_NS, World};
 
 /// Delay before a drain retries a failed move. Doubles with each further failure.
@@ -63,14 +63,14 @@ impl ActiveMove {
     }
 
     /// Sets the reason why the move fails or waits, and the advice.
-    pub fn set_reason(&mut self, error: &str, hint: String) {
+    pub fn set_error_and_hint(&mut self, error: &str, hint: String) {
         self.state.error = error.chars().take(ERROR_CHARS_MAX).collect();
         self.state.hint = hint;
     }
 
     /// Whether all current copies are on this node.
     pub fn has_current_copies_on(&self, node_id: &str) -> bool {
-        let is_there = |volume: &SwarmVolume| current_node_id(volume) == Some(node_id);
+        let is_there = |volume: &SwarmVolume| current_copy_node_id(volume) == Some(node_id);
         self.volumes.len() == self.state.volumes.len() && self.volumes.iter().all(is_there)
     }
 
@@ -95,7 +95,7 @@ impl ActiveMove {
         for volume in &mut self.volumes {
             make_copy_current(volume, target, State::Previous);
         }
-        self.set_reason("", String::new());
+        self.set_error_and_hint("", String::new());
         self.enter_stage(Stage::Starting, now);
     }
 
@@ -104,7 +104,7 @@ impl ActiveMove {
         for volume in &mut self.volumes {
             change_copy_states(volume, State::Previous, State::Discarded);
         }
-        self.set_reason("", String::new());
+        self.set_error_and_hint("", String::new());
         self.state.failures = 0;
         self.enter_stage(Stage::Done, now);
     }
@@ -137,7 +137,7 @@ impl ActiveMove {
         let delay = least.saturating_mul(1 << self.state.failures.min(16));
         self.state.retry_at_ns = now.saturating_add(delay.min(RETRY_NS_MAX));
         self.state.failures = self.state.failures.saturating_add(1);
-        self.set_reason(error, hint);
+        self.set_error_and_hint(error, hint);
         self.enter_stage(Stage::Failed, now);
     }
 }

@@ -17,7 +17,7 @@ use super::session::sanitize_status;
 use super::{Context, new_meta, patch_task, put_change};
 use crate::planner::task_records::{slot_key, slot_key_on_node};
 use crate::state::World;
-use crate::state::change::end_task;
+use crate::state::change::terminal_status_patch;
 use crate::state::volume::make_copy_current;
 
 /// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
@@ -49,7 +49,7 @@ pub(super) fn adopt_tasks(
             let message = "replaced after the backup that the swarm was restored from";
             let replaced = patch_task(TaskPatch {
                 desired: Some(TaskState::Shutdown.into()),
-                ..end_task(&before, TaskState::Shutdown, message, context.now)
+                ..terminal_status_patch(&before, TaskState::Shutdown, message, context.now)
             });
             after.apply_change(&replaced, context.now);
             changes.push(replaced);
@@ -57,7 +57,7 @@ pub(super) fn adopt_tasks(
         let task = put_change(Task {
             meta: Some(new_meta(report.task_id.clone())),
             node_id: node_id.to_owned(),
-            desired: before.target_state().into(),
+            desired: before.desired_state_after_start().into(),
             status: Some(TaskStatus {
                 applied_at_ns: context.now,
                 ..sanitize_status(status)

@@ -45,14 +45,17 @@ pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
-pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Result<ExecutedWrite> {
+pub(super) fn apply_backup_outcome(
+    context: &Context<'_>,
+    verb: &RecordBackup,
+) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
     let mut outcome = check::required("outcome", verb.outcome.clone())?;
     let node = context.world.node(&verb.node_id);
     let host = node.map_or(verb.node_id.as_str(), |node| resolve::node_name(node));
     host.clone_into(&mut outcome.host);
     if let Some(volume) = &verb.volume {
-        let noted = with_latest_backup(context, verb, volume, &outcome);
+        let noted = volume_with_latest_backup(context, verb, volume, &outcome);
         let name = outcome.name.rsplit('/').next().unwrap_or_default();
         outcome.name = name.to_owned();
         let mut services = BTreeMap::new();
@@ -70,16 +73,16 @@ pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Resu
         };
         let changes = services.into_values().filter(is_new).map(put_change);
         let changes = changes.chain(noted.map(put_change)).collect();
-        return Ok(context.acknowledge(&volume.service_id, changes));
+        return Ok(context.respond_without_object(&volume.service_id, changes));
     }
     let mut next = Cluster::clone(found);
     backup::record_backup_outcome(&mut next, verb.due_at_ns, outcome, context.now);
     let changes = put_if_changed(Some(found), next);
-    Ok(context.acknowledge(found.id(), changes))
+    Ok(context.respond_without_object(found.id(), changes))
 }
 
 /// Returns the volume's record with a complete backup as its newest; `None` if nothing changes.
-fn with_latest_backup(
+fn volume_with_latest_backup(
     context: &Context<'_>,
     verb: &RecordBackup,
     place: &SlotVolume,

@@ -49,7 +49,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executed
         level: LEVEL,
         ..Cluster::default()
     };
-    backup::reschedule(&mut founded, None, context.now);
+    backup::reschedule_backup(&mut founded, None, context.now);
     cluster::update_unlock_key(&mut founded, false, &asked.unlock_key)?;
     let manager = build_first_manager(context, first, node_spec);
     let ingress = network::initial_ingress(context, &founded, &manager)?;
@@ -94,7 +94,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
         cluster::keep_immutable_fields(&old, &mut spec).map_err(|e| e.on(OBJECT))?;
         cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
         next.spec = Some(cluster::canonical_cluster_spec(&spec));
-        backup::reschedule(&mut next, old.backup.as_ref(), context.now);
+        backup::reschedule_backup(&mut next, old.backup.as_ref(), context.now);
     }
     cluster::update_unlock_key(&mut next, verb.rotate_unlock_key, &verb.unlock_key_secret)
         .map_err(|e| e.on(OBJECT))?;
@@ -132,11 +132,11 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
     let (root, tokens) = require_root_and_tokens(Some(root), tokens)?;
     let mut next = Cluster::clone(found);
     if root.digest == present.digest {
-        check_rotation_end(context, found, root)?;
+        check_ca_rotation_can_finish(context, found, root)?;
     } else {
-        check_rotation_start(&present, root)?;
+        check_ca_rotation_can_start(&present, root)?;
         let secrets = &verb.labelled_secrets;
-        next.labelled_tokens = join_token::regenerate_for_root(found, root, secrets)?;
+        next.labelled_tokens = join_token::regenerate_tokens_for_root_ca(found, root, secrets)?;
     }
     next.root_ca = Some(root.clone());
     next.join_tokens = Some(tokens.clone());
@@ -164,7 +164,7 @@ pub(super) fn raise_schema_level(
     Ok(context.respond(Kind::Cluster, found.id(), changes))
 }
 
-fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
+fn check_ca_rotation_can_start(present: &RootCa, new: &RootCa) -> Result<()> {
     if !present.previous_pem.is_empty() {
         return Err(Error::precondition(
             "a root CA rotation is already in progress: some nodes have not renewed their \
@@ -183,7 +183,11 @@ fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
     Ok(())
 }
 
-fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
+fn check_ca_rotation_can_finish(
+    context: &Context<'_>,
+    found: &Cluster,
+    root: &RootCa,
+) -> Result<()> {
     if !root.previous_pem.is_empty() {
         let message = "must be empty to finish a rotation";
         return Err(Error::invalid("root_ca.previous_pem", message).on(OBJECT));

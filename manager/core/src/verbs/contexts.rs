@@ -63,7 +63,10 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Result<ExecutedWrite> {
+pub(super) fn record_client_context(
+    context: &Context<'_>,
+    verb: &RecordContext,
+) -> Result<ExecutedWrite> {
     let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant)?;
     let about = format!("context {}", grant.name);
@@ -84,7 +87,7 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
         revoked_at_ns: 0,
         ..grant.clone()
     });
-    Ok(context.acknowledge(&grant.name, vec![put_change(next)]))
+    Ok(context.respond_without_object(&grant.name, vec![put_change(next)]))
 }
 
 /// Refuses all certificates of the name: the recorded ones, and those from before they were
@@ -118,7 +121,7 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     if revoked == 0 && was_listed {
         let warning = format!("context {name} was already revoked");
         return Ok(context
-            .acknowledge(name, Vec::new())
+            .respond_without_object(name, Vec::new())
             .with_warnings(vec![warning]));
     }
     let warnings = match revoked {
@@ -136,7 +139,7 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
         until_ns: context.now.saturating_add(VALID_FOR_NS_MAX),
     });
     Ok(context
-        .acknowledge(name, vec![put_change(next)])
+        .respond_without_object(name, vec![put_change(next)])
         .with_warnings(warnings))
 }
 

@@ -14,7 +14,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::references::scaling_file_name;
+use super::references::prometheus_secret_or_config_name;
 use super::update_service::replace_spec;
 use super::{
     Context, ExecutedWrite, check_version, new_meta, put_change, references, remove as removal,
@@ -75,7 +75,13 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execute
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
         let new = put_revision(kind, &id, spec, revision + 1);
-        return Ok(update_services(context, verb, &found, &id, vec![new]));
+        return Ok(switch_services_to_revision(
+            context,
+            verb,
+            &found,
+            &id,
+            vec![new],
+        ));
     }
     let mut changes = Vec::new();
     if spec != *old {
@@ -85,7 +91,13 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execute
         return Ok(context.respond(kind, found.id(), changes));
     }
     // Content is unchanged, but services that still use an older revision are updated.
-    Ok(update_services(context, verb, &found, found.id(), changes))
+    Ok(switch_services_to_revision(
+        context,
+        verb,
+        &found,
+        found.id(),
+        changes,
+    ))
 }
 
 /// Refuses to overwrite the content of one stack's file on behalf of another, whoever asks.
@@ -121,7 +133,7 @@ fn merge_spec(old: &FileSpec, given: &FileSpec) -> FileSpec {
 }
 
 /// Updates the services to revision `new`, unless the request keeps them as they are.
-fn update_services(
+fn switch_services_to_revision(
     context: &Context<'_>,
     verb: &UpdateFile,
     found: &File,
@@ -175,7 +187,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
     let mut keepers = BTreeSet::new();
     let world = context.world;
     for id in removed.iter().map(|revision| revision.id()) {
-        users.extend(file::referencing_services(world, id));
+        users.extend(file::names_of_services_using(world, id));
         needed_for_rollback.extend(file::services_with_rollback_reference(world, id));
         let keeping = world.services_retaining_file(id);
         keepers.extend(keeping.map(|s| s.name().to_owned()));
@@ -191,8 +203,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
         return Err(Error::precondition(message).on(about).hint(hint));
     }
     let mut services = context.world.services();
-    let measured =
-        services.find(|s| scaling_file_name(s, kind).is_some_and(|n| n.eq_ignore_ascii_case(name)));
+    let measured = services.find(|s| {
+        prometheus_secret_or_config_name(s, kind).is_some_and(|n| n.eq_ignore_ascii_case(name))
+    });
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
         let service = service.name();
         let message = format!("{word} '{name}' is in use for autoscaling {service}");
@@ -218,7 +231,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
     let warnings = keepers.iter().map(warning).collect();
     let changes = removed.iter().map(|r| removal(kind, r.id())).collect();
     Ok(context
-        .acknowledge(found.id(), changes)
+        .respond_without_object(found.id(), changes)
         .with_warnings(warnings))
 }
 
@@ -238,7 +251,9 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executed
     };
     let is_kept = |file: &File| world.services_retaining_file(file.id()).next().is_some();
     let kept = all.iter().filter(|f| is_kept(f)).map(|f| f.name());
-    let for_scaling = world.services().filter_map(|s| scaling_file_name(s, kind));
+    let for_scaling = world
+        .services()
+        .filter_map(|s| prometheus_secret_or_config_name(s, kind));
     let kept_names: BTreeSet<String> = kept.chain(for_scaling).map(str::to_lowercase).collect();
     let removed: Vec<&str> = all
         .iter()
@@ -252,7 +267,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executed
         .map(|file| file.id())
         .collect();
     let changes = removed.iter().map(|id| removal(kind, id)).collect();
-    let execution = context.acknowledge("", changes);
+    let execution = context.respond_without_object("", changes);
     Ok(execution.with_related_objects(removed.into_iter().map(str::to_owned).collect()))
 }
 

@@ -18,7 +18,7 @@ use crate::state::{Nanos, SECOND_NS, SlotKey};
 const FOR_NS_MAX: Nanos = 300 * SECOND_NS;
 
 /// Begins, renews or ends a hold.
-pub(super) fn update_hold(context: &Context<'_>, verb: &HoldSlot) -> Result<ExecutedWrite> {
+pub(super) fn update_slot_hold(context: &Context<'_>, verb: &HoldSlot) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let key = slot_key_on_node(found.id(), verb.slot, &verb.node_id);
     let slot = SlotLockTarget {
@@ -75,7 +75,7 @@ pub(super) fn update_hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Exec
         service.holds.extend(current);
     }
     let holds = &mut service.holds;
-    holds.retain(|hold| is_hold_needed(context, found.id(), hold));
+    holds.retain(|hold| is_slot_hold_still_needed(context, found.id(), hold));
     holds.sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
     let mut changes = put_if_changed(Some(found), service);
     changes.extend(patches);
@@ -83,7 +83,7 @@ pub(super) fn update_hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Exec
 }
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.
-fn is_hold_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
+fn is_slot_hold_still_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
     let key = slot_key_on_node(service_id, hold.slot, &hold.node_id);
     let mut tasks = context.world.tasks_in_slot(&key);
     hold.until_ns >= context.now || tasks.any(|task| task.meta().created_at_ns < hold.since_ns)

@@ -12,7 +12,7 @@ use super::{Context, volume};
 use crate::planner::task_records::slot_key;
 use crate::resolve;
 use crate::state::World;
-use crate::state::service::{current_volumes, is_per_slot};
+use crate::state::service::{is_per_slot, volumes_for_new_tasks};
 
 /// Returns the slot's own volumes that have a current copy.
 pub(super) fn slot_volumes<'a>(
@@ -20,7 +20,7 @@ pub(super) fn slot_volumes<'a>(
     service: &Service,
     slot: u64,
 ) -> Vec<&'a Arc<SwarmVolume>> {
-    let own = current_volumes(service, slot).filter(|(_, mount)| is_per_slot(mount));
+    let own = volumes_for_new_tasks(service, slot).filter(|(_, mount)| is_per_slot(mount));
     let volumes = own.filter_map(|(name, _)| world.volume(&name));
     volumes
         .filter(|volume| volume.current_copy().is_some())
@@ -28,7 +28,7 @@ pub(super) fn slot_volumes<'a>(
 }
 
 /// Unbinds `slots` of the service from their home nodes. Returns their volumes, abandoned.
-pub(super) fn unbind_slots(
+pub(super) fn unpin_slots_and_abandon_volumes(
     context: &Context<'_>,
     service: &mut Service,
     slots: &[u64],

@@ -87,7 +87,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Ex
 
 /// Returns the tokens for a new root, whose digest they contain, each with a new secret. One for which
 /// there is no secret is dropped, because nobody could join with it.
-pub(super) fn regenerate_for_root(
+pub(super) fn regenerate_tokens_for_root_ca(
     found: &Cluster,
     root: &RootCa,
     secrets: &[String],

@@ -11,7 +11,7 @@ use super::size_budget;
 use crate::state::World;
 use crate::state::service::{
     HOST_PORTS_MAX, SLOT_BACKUPS_MAX, count_backed_up_volumes, has_volume_per_slot,
-    is_tracked_volume, task_port_settings,
+    host_ports_and_uses_ingress, is_tracked_volume,
 };
 
 /// Maximum size of one change in a request, in bytes, because an entry cannot be split within a
@@ -135,7 +135,7 @@ const LIMITS: &[SpecLimit] = &[
         endpoint.map_or(0, |e| e.ports.len() + e.virtual_ports.len())
     }),
     ("endpoint.ports", HOST_PORTS_MAX, "host-mode ports", |s| {
-        task_port_settings(s.endpoint.as_ref()).0.len()
+        host_ports_and_uses_ingress(s.endpoint.as_ref()).0.len()
     }),
 ];
 
@@ -163,9 +163,9 @@ pub(super) fn count_slots_with_volumes(spec: &ServiceSpec) -> usize {
 
 /// Fails on changes that give a service too much, or that fit into no log entry. If proposed, such a
 /// change would fail together with all others in its entry, and the leader would have to start again.
-pub(super) fn check_changes(world: &World, changes: &[Change]) -> Result<()> {
+pub(super) fn check_change_limits(world: &World, changes: &[Change]) -> Result<()> {
     for change in changes {
-        if let Some(service) = stored_service(change) {
+        if let Some(service) = service_written_by(change) {
             let before = world.service(service.id()).map(|s| &**s);
             check_service_limits(before, service)?;
             check_backup_count(before, service)?;
@@ -185,7 +185,7 @@ pub(super) fn check_changes(world: &World, changes: &[Change]) -> Result<()> {
 }
 
 /// Returns the service that a change stores.
-pub(super) fn stored_service(change: &Change) -> Option<&Service> {
+pub(super) fn service_written_by(change: &Change) -> Option<&Service> {
     let Some(change::Change::Put(object)) = &change.change else {
         return None;
     };

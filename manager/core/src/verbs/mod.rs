@@ -104,7 +104,7 @@ pub fn execute(
     let context = Context { world, now, seed };
     let execution =
         size_budget::shrink_to_fit(&context, dispatch_verb(&context, verb, request.renew)?);
-    limits::check_changes(world, &execution.changes)?;
+    limits::check_change_limits(world, &execution.changes)?;
     if let Some(asker) = &request.asker {
         rights::authorize_changes(world, asker, &execution.changes)?;
     }
@@ -119,7 +119,7 @@ pub fn execute(
 impl rights::Rights {
     /// Refuses a write that the role or its scope does not allow, trying it out where necessary.
     pub fn check_write(&self, world: &World, verb: &Verb) -> Result<()> {
-        self.authorize_write_with(world, verb, || {
+        self.authorize_write_by_simulation(world, verb, || {
             let request = WriteRequest {
                 verb: Some(verb.clone()),
                 ..WriteRequest::default()
@@ -188,9 +188,9 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::RestartService(verb) => run_service::restart(context, verb),
         Verb::ReplaceTask(verb) => replace_task::replace(context, verb),
         Verb::SetStopped(verb) => run_service::set_stopped(context, verb),
-        Verb::SteerUpdate(verb) => steer_update::control_update(context, verb),
+        Verb::SteerUpdate(verb) => steer_update::apply_rollout_action(context, verb),
         Verb::RebalanceService(verb) => rebalance::rebalance(context, verb),
-        Verb::HoldSlot(verb) => hold::update_hold(context, verb),
+        Verb::HoldSlot(verb) => hold::update_slot_hold(context, verb),
         Verb::CreateFile(verb) => files::create(context, verb),
         Verb::UpdateFile(verb) => files::update(context, verb),
         Verb::RemoveFile(verb) => files::remove(context, verb),
@@ -210,17 +210,17 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::InitCluster(verb) => cluster::init(context, verb),
         Verb::RotateRootCa(verb) => cluster::rotate_root_ca(context, verb),
         Verb::RunBackup(verb) => backup::trigger_backup(context, verb),
-        Verb::RecordContext(verb) => contexts::record_context(context, verb),
+        Verb::RecordContext(verb) => contexts::record_client_context(context, verb),
         Verb::RevokeContext(verb) => contexts::revoke(context, verb),
-        Verb::RecordBackup(verb) => backup::record_outcome(context, verb),
+        Verb::RecordBackup(verb) => backup::apply_backup_outcome(context, verb),
         Verb::ChangeVolume(verb) => volume::change_volume(context, verb),
         Verb::ReportVolume(verb) => volume_report::record_report(context, verb),
         Verb::RaiseLevel(verb) => cluster::raise_schema_level(context, verb),
         Verb::SetOwner(verb) => owners::transfer_ownership(context, verb),
-        Verb::SetGrant(verb) => owners::set_grant(context, verb),
+        Verb::SetGrant(verb) => owners::set_stack_grant(context, verb),
         Verb::NodeSeen(verb) => session::mark_node_ready(context, verb),
         Verb::NodeLost(verb) => session::mark_nodes_lost(context, verb),
-        Verb::ReportStatuses(verb) => session::report_statuses(context, verb),
+        Verb::ReportStatuses(verb) => session::apply_task_status_reports(context, verb),
     }
 }
 
@@ -254,7 +254,7 @@ impl Context<'_> {
     fn respond(&self, kind: Kind, id: &str, mut changes: Vec<Change>) -> ExecutedWrite {
         owners::record_owners(self.world, &mut changes);
         let after = self.state_after_changes(&changes);
-        let mut execution = self.acknowledge(id, changes);
+        let mut execution = self.respond_without_object(id, changes);
         execution.response.object = response_object(&after, kind, id);
         execution.response.version = after.version();
         execution
@@ -267,7 +267,7 @@ impl Context<'_> {
     }
 
     /// Builds a response without an object, as for removals and for workers' reports.
-    fn acknowledge(&self, id: &str, changes: Vec<Change>) -> ExecutedWrite {
+    fn respond_without_object(&self, id: &str, changes: Vec<Change>) -> ExecutedWrite {
         let response = WriteResponse {
             id: id.to_owned(),
             version: self.world.version() + u64::from(!changes.is_empty()),

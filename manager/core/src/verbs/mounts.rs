@@ -14,15 +14,15 @@ use crate::planner::settings::ignores_volume_locality;
 use crate::resolve::node_name;
 use crate::state::World;
 use crate::state::owner::has_stack_prefix;
-use crate::state::service::{current_volumes, is_singleton, varies_by_slot};
-use crate::state::volume::{current_node_id, unavailable_reason};
+use crate::state::service::{is_singleton, varies_by_slot, volumes_for_new_tasks};
+use crate::state::volume::{current_copy_node_id, unavailable_reason};
 
 /// Maximum warnings about the volumes of one service.
 const WARNINGS_MAX: usize = 10;
 
 /// Refuses mounts that contradict an existing volume. Returns warnings. `before`: the service as it is,
 /// unless it is new.
-pub(super) fn check_against_volumes(
+pub(super) fn check_mounts_against_volumes(
     world: &World,
     before: Option<&Service>,
     spec: &ServiceSpec,
@@ -36,14 +36,16 @@ pub(super) fn check_against_volumes(
         ..Service::default()
     };
     let slot = u64::from(!spec.is_global());
-    let old = before.into_iter().flat_map(|s| current_volumes(s, slot));
+    let old = before
+        .into_iter()
+        .flat_map(|s| volumes_for_new_tasks(s, slot));
     let old: BTreeMap<String, &Mount> = old.collect();
     let was_singleton = before
         .and_then(|s| s.spec.as_ref())
         .is_none_or(is_singleton);
     let about = |error: Error| error.on(format!("service {}", spec.name));
     let mut warnings = Vec::new();
-    for (name, mount) in current_volumes(&service, slot) {
+    for (name, mount) in volumes_for_new_tasks(&service, slot) {
         let is_new = !old.contains_key(&name);
         let Some(volume) = world.volume(&name) else {
             warnings.extend(ambiguous_copy_warning(world, &name, spec, mount).filter(|_| is_new));
@@ -60,9 +62,11 @@ pub(super) fn check_against_volumes(
             check_driver(world, volume, mount).map_err(about)?;
         }
         if !is_singleton(spec) && (was_singleton || is_new) && !varies_by_slot(&mount.source) {
-            warnings.extend(multi_task_warning(world, volume, spec, mount, is_new));
+            warnings.extend(shared_volume_warning(world, volume, spec, mount, is_new));
         }
-        warnings.extend(location_warning(world, volume, &service, mount, is_new));
+        warnings.extend(data_location_warning(
+            world, volume, &service, mount, is_new,
+        ));
     }
     warnings.dedup();
     warnings.truncate(WARNINGS_MAX);
@@ -154,7 +158,7 @@ fn ambiguous_copy_warning(
 }
 
 /// Says what it means for the volume that several tasks of the service mount it.
-fn multi_task_warning(
+fn shared_volume_warning(
     world: &World,
     volume: &SwarmVolume,
     spec: &ServiceSpec,
@@ -193,7 +197,7 @@ fn multi_task_warning(
 }
 
 /// Warns of what follows from where the volume's data is.
-fn location_warning(
+fn data_location_warning(
     world: &World,
     volume: &SwarmVolume,
     service: &Service,
@@ -207,7 +211,7 @@ fn location_warning(
             spec.name
         ));
     }
-    if let Some(node) = current_node_id(volume).and_then(|id| world.node(id)) {
+    if let Some(node) = current_copy_node_id(volume).and_then(|id| world.node(id)) {
         let is_bound = matches!(
             mount.volume_kind(),
             VolumeKind::Unspecified | VolumeKind::Single
@@ -221,7 +225,9 @@ fn location_warning(
             )
         });
     }
-    let mut placed = world.tasks_using_volume(name).filter(|task| task.is_live());
+    let mut placed = world
+        .active_tasks_mounting_volume(name)
+        .filter(|task| task.is_live());
     let first = placed
         .next()
         .filter(|_| volume.kind() == VolumeKind::PerNode)?;

@@ -77,7 +77,7 @@ fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Re
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<ExecutedWrite> {
     let found = resolve::network(context.world, &verb.network)?;
     if found.removed {
-        return Ok(context.acknowledge(found.id(), Vec::new()));
+        return Ok(context.respond_without_object(found.id(), Vec::new()));
     }
     let users = NetworkUsers::find(context.world, found);
     check_unused(found, &users)?;
@@ -102,7 +102,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
     }
     let change = removal_change(context.world, found);
     Ok(context
-        .acknowledge(found.id(), vec![change])
+        .respond_without_object(found.id(), vec![change])
         .with_warnings(warnings))
 }
 
@@ -196,6 +196,6 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         pruned.push(network);
     }
     let changes = pruned.iter().map(|n| removal_change(context.world, n));
-    let execution = context.acknowledge("", changes.collect());
+    let execution = context.respond_without_object("", changes.collect());
     Ok(execution.with_related_objects(pruned.iter().map(|n| n.name().to_owned()).collect()))
 }

@@ -107,10 +107,10 @@ pub(super) fn set_manager_status(
     let Some(node) = context.world.node(id) else {
         return match &verb.manager {
             Some(_) => Err(Error::not_found("node", id)),
-            None => Ok(context.acknowledge(id, Vec::new())),
+            None => Ok(context.respond_without_object(id, Vec::new())),
         };
     };
-    let manager = verb.manager.clone().map(without_live_fields);
+    let manager = verb.manager.clone().map(persisted_manager_status);
     if node.manager == manager {
         return Ok(context.respond(Kind::Node, id, Vec::new()));
     }
@@ -124,7 +124,7 @@ pub(super) fn set_manager_status(
 }
 
 /// Returns the part of a manager's status that is stored; the rest is added in responses.
-fn without_live_fields(manager: ManagerStatus) -> ManagerStatus {
+fn persisted_manager_status(manager: ManagerStatus) -> ManagerStatus {
     ManagerStatus {
         raft_id: manager.raft_id,
         addr: manager.addr,
@@ -140,7 +140,7 @@ pub(super) fn record_certificate(
 ) -> Result<ExecutedWrite> {
     let id = &verb.node_id;
     let cluster = context.world.cluster();
-    let node = require_member(context, id)?;
+    let node = require_known_node(context, id)?;
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
     if verb.trust != node.cert_trust
@@ -165,7 +165,7 @@ pub(super) fn record_certificate(
 }
 
 /// Returns the node that sent a report, unless it is unknown or was removed.
-pub(super) fn require_member<'a>(context: &Context<'a>, id: &str) -> Result<&'a Arc<Node>> {
+pub(super) fn require_known_node<'a>(context: &Context<'a>, id: &str) -> Result<&'a Arc<Node>> {
     match context.world.node(id) {
         Some(node) => Ok(node),
         None if context.world.is_node_removed(id) => Err(removed_node_error(id)),

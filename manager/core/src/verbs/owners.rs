@@ -122,7 +122,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
 }
 
 /// Replaces the grant of a stack. Services that exceed it keep running.
-pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<ExecutedWrite> {
+pub(super) fn set_stack_grant(context: &Context<'_>, verb: &SetGrant) -> Result<ExecutedWrite> {
     let grant = check::required("grant", verb.grant.as_ref())?;
     validate_grant(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
     let found = require_cluster(context)?;
@@ -160,7 +160,7 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     let warnings = exceeded.collect();
     let changes = put_if_changed(Some(found), next);
     Ok(context
-        .acknowledge(&grant.stack, changes)
+        .respond_without_object(&grant.stack, changes)
         .with_warnings(warnings))
 }
 

@@ -26,7 +26,9 @@ pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Resul
             }
             rebalance_service(context, service, left, &mut changes, &mut lines);
         }
-        return Ok(context.acknowledge("", changes).with_warnings(lines));
+        return Ok(context
+            .respond_without_object("", changes)
+            .with_warnings(lines));
     }
     let service = resolve::service(context.world, &verb.service)?;
     rebalance_service(context, service, verb.max_moves, &mut changes, &mut lines);

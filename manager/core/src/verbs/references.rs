@@ -71,7 +71,7 @@ fn check_prometheus_files(world: &World, spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Returns the name of the secret or config with which a service's Prometheus server is queried.
-pub(super) fn scaling_file_name(service: &Service, kind: Kind) -> Option<&str> {
+pub(super) fn prometheus_secret_or_config_name(service: &Service, kind: Kind) -> Option<&str> {
     let scaling = service.spec.as_ref()?.scaling.as_ref()?;
     let measure = scaling.prometheus.as_ref()?;
     Some(match kind {

@@ -49,6 +49,6 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execute
         )
     });
     Ok(context
-        .acknowledge(id, changes)
+        .respond_without_object(id, changes)
         .with_warnings(warning.into_iter().collect()))
 }

@@ -15,7 +15,11 @@ use crate::state::update_phase::new_update_status;
 pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     if verb.waited_ns > 0 {
-        return Ok(record_wake_latency(context, found, verb.waited_ns));
+        return Ok(record_scale_from_zero_latency(
+            context,
+            found,
+            verb.waited_ns,
+        ));
     }
     let spec = found
         .spec
@@ -46,12 +50,12 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execute
     for spec in service.spec.iter().chain(&service.previous_spec) {
         addresses::validate(spec).map_err(|e| e.on(format!("service {}", found.name())))?;
     }
-    Ok(context.acknowledge(found.id(), vec![put_change(service)]))
+    Ok(context.respond_without_object(found.id(), vec![put_change(service)]))
 }
 
 /// Wakes a sleeping service whose tasks `updated` changes. Its first task is then monitored like that
 /// of any update, instead of failing for the next visitor.
-pub(super) fn wake_for_update(
+pub(super) fn scale_from_zero_for_update(
     context: &Context<'_>,
     found: &Service,
     mut updated: Service,
@@ -73,11 +77,15 @@ pub(super) fn wake_for_update(
 
 /// Records how long the connection that started the first task was held. Ignores later reports of
 /// other connections.
-fn record_wake_latency(context: &Context<'_>, found: &Service, waited_ns: i64) -> ExecutedWrite {
+fn record_scale_from_zero_latency(
+    context: &Context<'_>,
+    found: &Service,
+    waited_ns: i64,
+) -> ExecutedWrite {
     let mut service = found.clone();
     match &mut service.scaled {
         Some(last) if last.from == 0 && last.waited_ns == 0 => last.waited_ns = waited_ns,
-        _ => return context.acknowledge(found.id(), Vec::new()),
+        _ => return context.respond_without_object(found.id(), Vec::new()),
     }
-    context.acknowledge(found.id(), vec![put_change(service)])
+    context.respond_without_object(found.id(), vec![put_change(service)])
 }

@@ -15,8 +15,12 @@ use crate::state::{World, check, network, service};
 pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<ExecutedWrite> {
     let mut spec = check::required("spec", verb.spec.clone())?;
     let mut warnings = resolve_and_validate(context.world, &mut spec)?;
-    warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
-    check_conflicts(context.world, "", &spec)
+    warnings.extend(mounts::check_mounts_against_volumes(
+        context.world,
+        None,
+        &spec,
+    )?);
+    check_ports_and_addresses_free(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     if let Some(other) = context.world.service_named(&spec.name) {
         let (name, id) = (other.name(), other.id());
@@ -44,7 +48,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         ..Service::default()
     };
     template::set_current_template(context, &mut new, &spec);
-    new.wording = service::original_spec(written, &spec);
+    new.wording = service::submitted_spec_if_different(written, &spec);
     new.spec = Some(spec);
     service::job::start(&mut new, context.now);
     Ok(context.store(new).with_warnings(warnings))
@@ -56,7 +60,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<Exec
     let unused = references::remove_unused_revisions(context, [(&**found, None)], None);
     let mut changes = vec![removal(Kind::Service, found.id())];
     changes.extend(unused);
-    Ok(context.acknowledge(found.id(), changes))
+    Ok(context.respond_without_object(found.id(), changes))
 }
 
 /// Resolves the references of a new or updated spec, and validates it. Returns warnings.
@@ -70,16 +74,20 @@ pub(super) fn resolve_and_validate(world: &World, spec: &mut ServiceSpec) -> Res
 }
 
 /// Fails if a port or static address of the spec is taken. `id` is the service's; empty for a new one.
-pub(super) fn check_conflicts(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check_ports_and_addresses_free(
+    world: &World,
+    id: &str,
+    spec: &ServiceSpec,
+) -> Result<()> {
     service::check_ports_free(world, id, spec)?;
-    network::static_addresses::check_available(world, id, spec)
+    network::static_addresses::check_static_addresses_available(world, id, spec)
 }
 
 /// Validates a spec against every rule. Returns warnings.
 pub(super) fn validate_spec(spec: &ServiceSpec) -> Result<Vec<String>> {
     let object = |error: Error| match spec.name.as_str() {
         "" => error,
-        name => error.or_on(format!("service {name}")),
+        name => error.with_default_object(format!("service {name}")),
     };
     let warnings = service::validate(spec).map_err(object)?;
     let placement = spec.placement().into_iter();

@@ -21,7 +21,7 @@ const STATUS_BYTES_MAX: usize = 64 << 10;
 /// Marks a node READY, because its session began or it sent a new description.
 pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<ExecutedWrite> {
     let id = &verb.node_id;
-    let found = node::require_member(context, id)?;
+    let found = node::require_known_node(context, id)?;
     let stored = found.status.clone().unwrap_or_default();
     let addr = if verb.addr.is_empty() {
         stored.addr.clone()
@@ -40,7 +40,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
         addr,
         awaited: false,
     };
-    let replaced = mark_rejoined_nodes_down(context, found, &status.addr);
+    let replaced = mark_superseded_nodes_down(context, found, &status.addr);
     let number = match found.number {
         0 => context.world.attachment_index().next_free_node_number(),
         number => number,
@@ -49,7 +49,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
     let description = verb.description.as_ref().map(accepted).transpose();
     let mut description = description.map_err(|e| e.on(format!("node {id}")))?;
     if let Some(used) = description.as_mut().and_then(|d| d.host_use.as_mut()) {
-        remove_task_ports(context.world, id, used);
+        exclude_task_ports_from_host_use(context.world, id, used);
     }
     let patch = NodePatch {
         id: id.clone(),
@@ -68,11 +68,13 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
     if stored.awaited {
         changes.extend(adopt_tasks::adopt_tasks(context, id, &verb.running));
     }
-    Ok(context.acknowledge(id, changes).with_warnings(warnings))
+    Ok(context
+        .respond_without_object(id, changes)
+        .with_warnings(warnings))
 }
 
 /// Removes the ports on which the engine listens for the node's tasks: they are free again with these.
-fn remove_task_ports(world: &World, node_id: &str, used: &mut HostUse) {
+fn exclude_task_ports_from_host_use(world: &World, node_id: &str, used: &mut HostUse) {
     let tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
@@ -89,7 +91,7 @@ fn remove_task_ports(world: &World, node_id: &str, used: &mut HostUse) {
 
 /// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined
 /// as `node`, with the same hostname and from the same address.
-fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
+fn mark_superseded_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
     let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
     if node.meta().created_at_ns < restored_at_ns || node.is_awaiting_reconnect() || addr.is_empty()
     {
@@ -155,18 +157,18 @@ pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<
             ..NodePatch::default()
         }));
     }
-    Ok(context.acknowledge("", changes))
+    Ok(context.respond_without_object("", changes))
 }
 
 /// Applies a batch of task statuses from one node.
-pub(super) fn report_statuses(
+pub(super) fn apply_task_status_reports(
     context: &Context<'_>,
     verb: &ReportStatuses,
 ) -> Result<ExecutedWrite> {
     let mut warnings = Vec::new();
     let changes = status_patches(context, &verb.node_id, &verb.reports, &mut warnings);
     Ok(context
-        .acknowledge(&verb.node_id, changes)
+        .respond_without_object(&verb.node_id, changes)
         .with_warnings(warnings))
 }
 

@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, Object, Service, Template};
 use skep_proto::{Code, Error, Result};
 
-use super::limits::{CHANGE_BYTES_MAX, count_slots_with_volumes, stored_service};
+use super::limits::{CHANGE_BYTES_MAX, count_slots_with_volumes, service_written_by};
 use super::{Context, ExecutedWrite, put_change, references};
 use crate::state::update_phase::may_roll_back;
 use crate::state::{SERVICE_BYTES_MAX, World};
@@ -28,18 +28,19 @@ pub(super) const HOME_BYTES: usize = 36;
 pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> ExecutedWrite {
     let world = context.world;
     let is_too_large = |change: &Change| {
-        stored_service(change).is_some_and(|service| !fits_in_log(world, service))
+        service_written_by(change).is_some_and(|service| !fits_in_log(world, service))
     };
     if !execution.changes.iter().any(is_too_large) {
         return execution;
     }
     let (mut changes, mut response) = (execution.changes, execution.response);
     for change in &mut changes {
-        let Some(service) = stored_service(change).filter(|service| !fits_in_log(world, service))
+        let Some(service) =
+            service_written_by(change).filter(|service| !fits_in_log(world, service))
         else {
             continue;
         };
-        let smaller = shrink_service(world, service);
+        let smaller = drop_history_until_service_fits(world, service);
         if service.previous_spec.is_some() && smaller.previous_spec.is_none() {
             response.warnings.push(format!(
                 "{} is too large to be stored with its previous spec: this change cannot be \
@@ -50,7 +51,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> 
         *change = put_change(smaller);
     }
     // The dropped parts may have had the last reference to a revision of a secret or config.
-    let after = changes.iter().filter_map(stored_service);
+    let after = changes.iter().filter_map(service_written_by);
     let both = after.filter_map(|after| Some((&**world.service(after.id())?, Some(after))));
     let mut unused = references::remove_unused_revisions(context, both, None);
     unused.retain(|removal| !changes.contains(removal));
@@ -69,7 +70,7 @@ pub(super) fn check_service_fits(world: &World, service: &Service) -> Result<()>
     if fits_in_log(world, service) {
         return Ok(());
     }
-    let (name, bytes) = (service.name(), planned_size(service));
+    let (name, bytes) = (service.name(), estimated_size_after_planning(service));
     let text = format!(
         "service {name} is too large to update now: it needs {bytes} bytes, including older specs \
          kept for running tasks and rollback"
@@ -84,7 +85,7 @@ pub(super) fn check_service_fits(world: &World, service: &Service) -> Result<()>
 
 /// Returns the service without some of its parts, as many as it takes to fit: first the templates of ended
 /// tasks, then the specs as their authors wrote them, and at last the previous spec.
-fn shrink_service(world: &World, service: &Service) -> Service {
+fn drop_history_until_service_fits(world: &World, service: &Service) -> Service {
     let mut service = service.clone();
     let tasks = world.tasks_of_service(service.id());
     let running = tasks.filter(|task| !task.is_terminal());
@@ -120,13 +121,16 @@ fn fits_in_log(world: &World, service: &Service) -> bool {
         let before = before.map_or(0, |service| measure(service));
         measure(service) <= before.max(most) + STEP_BYTES
     };
-    within(requested_size, CHANGE_BYTES_MAX)
-        && within(planned_size, SERVICE_BYTES_MAX - PLANNER_BYTES)
+    within(user_specified_size, CHANGE_BYTES_MAX)
+        && within(
+            estimated_size_after_planning,
+            SERVICE_BYTES_MAX - PLANNER_BYTES,
+        )
 }
 
 /// Returns the size of what requests ask for: without what the planner has added for slots and ports,
 /// and without older templates, which go when their tasks have been replaced.
-fn requested_size(service: &Service) -> usize {
+fn user_specified_size(service: &Service) -> usize {
     let is_older = |template: &&Template| template.version != service.template_version;
     let added = repeated_field_size(&service.homes)
         + repeated_field_size(&service.volume_backups)
@@ -137,7 +141,7 @@ fn requested_size(service: &Service) -> usize {
 
 /// Returns the size that the service has once the planner has copied its ports, chosen their numbers,
 /// and stored the homes of its slots.
-fn planned_size(service: &Service) -> usize {
+fn estimated_size_after_planning(service: &Service) -> usize {
     let spec = service.spec.as_ref();
     let ports = spec.map_or(&[][..], |spec| spec.ports());
     let open = ports.iter().filter(|port| port.published_port == 0).count();

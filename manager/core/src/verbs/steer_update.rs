@@ -12,7 +12,10 @@ use crate::resolve;
 use crate::state::Nanos;
 use crate::state::update_phase::{is_in_canary_phase, update_state};
 
-pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Result<ExecutedWrite> {
+pub(super) fn apply_rollout_action(
+    context: &Context<'_>,
+    verb: &SteerUpdate,
+) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let action = Action::try_from(verb.action)
         .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;

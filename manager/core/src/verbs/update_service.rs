@@ -8,7 +8,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::service::{check_conflicts, resolve_and_validate};
+use super::service::{check_ports_and_addresses_free, resolve_and_validate};
 use super::{
     Context, ExecutedWrite, check_version, home, mounts, put_change, references, scale_by_load,
     steer_update, template,
@@ -18,8 +18,8 @@ use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::check;
 use crate::state::service::{
-    REPLICAS_MAX, addresses, canonical_service_spec, job, keep_original_form, original_spec,
-    registry,
+    REPLICAS_MAX, addresses, canonical_service_spec, job, keep_unchanged_parts_as_submitted,
+    registry, submitted_spec_if_different,
 };
 use crate::state::update_phase::is_updating;
 
@@ -55,11 +55,12 @@ pub(super) fn update(
     // Only the commands `start` and `stop` change whether a service is stopped.
     spec.stopped = old.stopped;
     let mut warnings = resolve_and_validate(context.world, &mut spec)?;
-    let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
+    let of_volumes = mounts::check_mounts_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
     }
-    check_conflicts(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
+    check_ports_and_addresses_free(context.world, found.id(), &spec)
+        .map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {
         return Err(Error::unsupported("renaming services is not supported")
             .at("name")
@@ -77,17 +78,18 @@ pub(super) fn update(
     let is_changed = old != canonical;
     let mut service = replace_spec(context, found, old, canonical.clone());
     if is_changed {
-        service.followed_image = follow_image::follow_status_after_update(found, &service);
+        service.followed_image = follow_image::followed_image_after_update(found, &service);
     } else if renew && !is_updating(found) {
         service.previous_spec.clone_from(&found.spec);
         service.previous_wording.clone_from(&found.wording);
         service.update_status = None;
     }
     if !renew {
-        spec = keep_original_form(found, spec);
+        spec = keep_unchanged_parts_as_submitted(found, spec);
     }
-    service.wording = original_spec(spec, &canonical);
-    let abandoned = home::unbind_slots(context, &mut service, &verb.reset_homes)?;
+    service.wording = submitted_spec_if_different(spec, &canonical);
+    let abandoned =
+        home::unpin_slots_and_abandon_volumes(context, &mut service, &verb.reset_homes)?;
     let mut changes = build_response(context, found, service).changes;
     changes.extend(abandoned.into_iter().map(put_change));
     Ok(context
@@ -148,12 +150,12 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         )
     });
     let warnings = warnings.chain(backup_limit_warning(context.world, &spec));
-    let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
+    let of_volumes = mounts::check_mounts_against_volumes(context.world, Some(found), &spec)?;
     let warnings = warnings.chain(of_volumes).collect();
     let before = spec.schedule.clone();
     set_mode(&mut service.wording, mode);
     service.spec = Some(spec);
-    job::handle_update(&mut service, before.as_ref(), context.now);
+    job::rerun_or_reschedule_on_update(&mut service, before.as_ref(), context.now);
     Ok(context.store(service).with_warnings(warnings))
 }
 
@@ -176,7 +178,7 @@ pub(super) fn replace_spec(
     let resumed = |status| steer_update::resume_update(status, context.now);
     if old == new {
         service.update_status = service.update_status.map(resumed);
-        job::handle_update(&mut service, before.as_ref(), context.now);
+        job::rerun_or_reschedule_on_update(&mut service, before.as_ref(), context.now);
         return service;
     }
     template::set_current_template(context, &mut service, &new);
@@ -191,9 +193,10 @@ pub(super) fn replace_spec(
         service.previous_wording = service.wording.take();
         service.update_status = None;
     }
-    service.wording = original_spec(keep_original_form(found, new.clone()), &new);
+    service.wording =
+        submitted_spec_if_different(keep_unchanged_parts_as_submitted(found, new.clone()), &new);
     service.spec = Some(new);
-    job::handle_update(&mut service, before.as_ref(), context.now);
+    job::rerun_or_reschedule_on_update(&mut service, before.as_ref(), context.now);
     service
 }
 
@@ -211,7 +214,8 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
     // A service that was stopped in between stays stopped.
     previous.stopped = found.is_stopped();
     references::check_references_exist(context.world, &previous)?;
-    check_conflicts(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
+    check_ports_and_addresses_free(context.world, found.id(), &previous)
+        .map_err(|e| e.on(&object))?;
     if found.spec.as_ref() != Some(&previous) {
         follow_image::record_rollback(&mut service, message, context.now);
         template::set_current_template(context, &mut service, &previous);
@@ -230,7 +234,7 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
         message: message.to_owned(),
         ..UpdateStatus::default()
     });
-    job::handle_update(&mut service, before.as_ref(), context.now);
+    job::rerun_or_reschedule_on_update(&mut service, before.as_ref(), context.now);
     Ok(service)
 }
 
@@ -239,7 +243,7 @@ pub(super) fn build_response(
     found: &Service,
     service: Service,
 ) -> ExecutedWrite {
-    let service = scale_by_load::wake_for_update(context, found, service);
+    let service = scale_by_load::scale_from_zero_for_update(context, found, service);
     let changes = if service == *found {
         Vec::new()
     } else {
@@ -262,12 +266,16 @@ fn keep_registry_auth(old: &ServiceSpec, new: &mut ServiceSpec, warnings: &mut V
     for name in names {
         if let (Some(old), Some(new)) = (old.container_named(&name), new.container_named_mut(&name))
         {
-            keep_container_auth(old, new, warnings);
+            keep_container_registry_auth(old, new, warnings);
         }
     }
 }
 
-fn keep_container_auth(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &mut Vec<String>) {
+fn keep_container_registry_auth(
+    old: &ContainerSpec,
+    new: &mut ContainerSpec,
+    warnings: &mut Vec<String>,
+) {
     if old.registry_auth.is_empty() || !new.registry_auth.is_empty() {
         return;
     }

@@ -17,7 +17,7 @@ use super::{Context, ExecutedWrite, put_change, put_if_changed};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
-    change_copy_states, current_node_id, has_task_started, is_single_copy, make_copy_current,
+    change_copy_states, current_copy_node_id, has_task_started, is_single_copy, make_copy_current,
     new_volume, owning_service, set_copy_state, unavailable_reason,
 };
 use crate::state::volume_move::ActiveMove;
@@ -29,7 +29,8 @@ const MOVE_ID_LEN_MAX: usize = 64;
 const BACKUP_BYTES_MAX: usize = 4_400;
 
 pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
-    apply_action(context, verb).map_err(|error| error.or_on(format!("volume {}", verb.name)))
+    apply_action(context, verb)
+        .map_err(|error| error.with_default_object(format!("volume {}", verb.name)))
 }
 
 fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
@@ -44,7 +45,7 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWr
         Some(Action::Move(asked)) => return start_move(context, name, asked),
         Some(Action::Abandon(_)) => abandon_data(context, found()?)?,
         Some(Action::BeginRecovery(asked)) => {
-            let (volume, node) = begin_recovery(context, found()?, &asked.node)?;
+            let (volume, node) = begin_restore_from_backup(context, found()?, &asked.node)?;
             related.push(node);
             volume
         }
@@ -72,7 +73,7 @@ fn tasks_using_volume_on_node<'a>(
 ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
     let node = world.node(node_id);
     let is_up = node.is_some_and(|node| node.state() != NodeState::Down);
-    let tasks = world.tasks_using_volume(name);
+    let tasks = world.active_tasks_mounting_volume(name);
     tasks.filter(move |task| is_up && task.node_id == node_id)
 }
 
@@ -133,14 +134,14 @@ pub(super) fn abandon_data(context: &Context<'_>, found: &SwarmVolume) -> Result
 }
 
 /// Returns the volume with an incoming copy for a backup, and the id of that copy's node.
-fn begin_recovery(
+fn begin_restore_from_backup(
     context: &Context<'_>,
     found: &Arc<SwarmVolume>,
     reference: &str,
 ) -> Result<(SwarmVolume, String)> {
     let (world, name) = (context.world, &found.name);
     let is_there = |node: &&Arc<Node>| !node.lacks_volume(name);
-    let intact = current_node_id(found)
+    let intact = current_copy_node_id(found)
         .and_then(|id| world.node(id))
         .filter(is_there);
     if let Some(node) = intact.filter(|_| unavailable_reason(world, found).is_none()) {
@@ -305,7 +306,7 @@ fn discard_copies(
     if moving.is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id) {
         return Err(being_moved_error(name));
     }
-    let is_current = current_node_id(found) == Some(node_id);
+    let is_current = current_copy_node_id(found) == Some(node_id);
     let using = tasks_using_volume_on_node(world, name, node_id).find(|task| task.is_live());
     if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
@@ -395,7 +396,7 @@ fn start_move(
     if volume.current_copy().is_none() && volume.copy_on_node(from.id()).is_none() {
         set_copy_state(&mut volume, from, State::Current);
     }
-    if current_node_id(&volume) != Some(from.id()) {
+    if current_copy_node_id(&volume) != Some(from.id()) {
         let message = format!("the copy of volume {name} on {source} is not the current one");
         let hint = format!("skep volume ls --filter name={name} shows the current copy");
         return Err(Error::precondition(message).hint(hint));

@@ -12,7 +12,7 @@ use skep_proto::{Error, Result};
 use super::{Context, ExecutedWrite, patch_node, put_change};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
-use crate::state::volume::current_node_id;
+use crate::state::volume::current_copy_node_id;
 use crate::state::volume_move::ActiveMove;
 
 pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Result<ExecutedWrite> {
@@ -20,7 +20,7 @@ pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Resul
         Event::Deleted => record_deletion(context, verb),
         _ => record_move_step(context, verb)?,
     };
-    Ok(context.acknowledge(&verb.name, changes))
+    Ok(context.respond_without_object(&verb.name, changes))
 }
 
 /// Forgets a node's copy, also in the node's last report, which would bring it back.
@@ -41,10 +41,10 @@ fn record_deletion(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
     if let Some(found) = context.world.volume(&verb.name) {
         let mut volume = SwarmVolume::clone(found);
         // Earlier tasks on that node no longer tell where data is.
-        if current_node_id(found).is_none_or(|id| id == verb.node_id) {
+        if current_copy_node_id(found).is_none_or(|id| id == verb.node_id) {
             volume.emptied_at_ns = context.now;
         }
-        if current_node_id(found) == Some(&verb.node_id) {
+        if current_copy_node_id(found) == Some(&verb.node_id) {
             volume.backup = None;
         }
         volume.copies.retain(|copy| copy.node_id != verb.node_id);
@@ -87,7 +87,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 .keys()
                 .all(|name| state.volumes.contains(name));
             if let Some(why) = move_delay_reason(context, &moving, &group) {
-                moving.set_reason("", why);
+                moving.set_error_and_hint("", why);
             } else if !is_same {
                 moving.fail("its tasks now mount additional volumes", stays(), now);
             } else if let Some(blocker @ (MoveBlocker::Busy(_) | MoveBlocker::Unsuitable(_))) =
@@ -95,7 +95,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
             {
                 moving.fail(&blocker.explain(node_name(target)).0, stays(), now);
             } else {
-                moving.set_reason("", String::new());
+                moving.set_error_and_hint("", String::new());
                 moving.state.stopped_at_ns = now;
                 moving.enter_stage(Stage::Stopping, now);
             }
@@ -128,7 +128,7 @@ fn move_delay_reason(
 ) -> Option<String> {
     let world = context.world;
     let names = moving.state.volumes.iter();
-    let mut tasks = names.flat_map(|name| world.tasks_using_volume(name));
+    let mut tasks = names.flat_map(|name| world.active_tasks_mounting_volume(name));
     if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
         return Some(format!(
             "the move is waiting for job task {} to finish",

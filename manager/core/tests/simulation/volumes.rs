@@ -290,7 +290,7 @@ pub fn tidy(world: &World) -> Vec<Verb> {
         .filter(|volume| volume.active_move().is_none())
     {
         let users = world
-            .tasks_using_volume(&volume.name)
+            .active_tasks_mounting_volume(&volume.name)
             .filter(|task| volume.removing && task.is_live());
         verbs.extend(users.map(|task| {
             Verb::ReplaceTask(ReplaceTask {

@@ -10,7 +10,7 @@ use skep_proto::clock::now_ns;
 use super::log::put_entry;
 use super::meta::put_vote;
 use super::{Batch, Store};
-use crate::consensus::convert::sole_membership;
+use crate::consensus::convert::single_member_membership;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
 use crate::identity::next_unused_raft_term;
 
@@ -39,7 +39,7 @@ impl Store {
         // Workers that have not called yet may know a newer term too.
         let known = reported.clamp(own, own.saturating_add(REPORTED_LEAD_MAX));
         let term = next_unused_raft_term(known, now_ns());
-        let group = sole_membership(me, member)?;
+        let group = single_member_membership(me, member)?;
         let at = LogId::new(LeaderId::new(term, me), last.index + 1);
         let mut batch = Batch::default();
         put_entry(&mut batch, &Entry::new(at, EntryPayload::Membership(group)));

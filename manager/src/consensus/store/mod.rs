@@ -111,7 +111,7 @@ pub struct StoreLocation {
     /// Error of the first failed write. Nothing may be acknowledged after it, because the disk may
     /// not hold it.
     broken: Arc<OnceLock<String>>,
-    /// Bytes of log entries appended since [`StoreLocation::take_snapshot_trigger`] last returned true.
+    /// Bytes of log entries appended since [`StoreLocation::reset_log_size_if_snapshot_due`] last returned true.
     log_bytes: Arc<AtomicUsize>,
     /// Held while snapshot files are put in place and removed.
     adopting: Arc<Mutex<()>>,
@@ -135,7 +135,7 @@ impl StoreLocation {
     }
 
     /// Whether the log has grown enough for a new snapshot. Resets the count if so.
-    pub fn take_snapshot_trigger(&self) -> bool {
+    pub fn reset_log_size_if_snapshot_due(&self) -> bool {
         let large = self.log_bytes.load(Ordering::Relaxed) > LOG_BYTES_MAX;
         if large {
             self.log_bytes.store(0, Ordering::Relaxed);
@@ -156,7 +156,7 @@ impl StoreLocation {
 
     /// Simulates a disk failure.
     #[cfg(test)]
-    pub(in crate::consensus) fn break_writes(&self) {
+    pub(in crate::consensus) fn simulate_write_failure(&self) {
         self.broken.get_or_init(|| "simulated failure".to_owned());
     }
 }

@@ -81,7 +81,7 @@ pub fn open(
     let lost_writes =
         watermark::has_lost_writes(dir).map_err(|error| unwritable_store_error(dir, &error))?;
     if lost_writes && !force {
-        require_other_voters(&store)?;
+        check_lost_writes_recoverable(&store)?;
     }
     let machine = StateMachine::load(store.clone(), published, snapshot)
         .map_err(|error| unusable("the stored state cannot be read", error))?;
@@ -119,7 +119,7 @@ pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> 
             .map_err(refused)?;
         if db.latest_sequence_number() < flushed {
             if !force {
-                require_other_voters(&Store::new(db, None, dir.to_owned(), keys.clone()))?;
+                check_lost_writes_recoverable(&Store::new(db, None, dir.to_owned(), keys.clone()))?;
             }
             watermark::record_lost_writes(dir).map_err(unwritable)?;
         }
@@ -133,7 +133,7 @@ pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> 
 }
 
 /// Refuses a store that lost acknowledged writes, unless another manager can supply them.
-fn require_other_voters(store: &Store) -> Result<()> {
+fn check_lost_writes_recoverable(store: &Store) -> Result<()> {
     let dir = store.location().dir();
     let has_others = store
         .has_other_voters()

@@ -12,7 +12,7 @@ use super::open::open_database;
 use super::state::put_full_state;
 use super::{Batch, Store, snapshot};
 use crate::consensus::Config;
-use crate::consensus::convert::sole_membership;
+use crate::consensus::convert::single_member_membership;
 use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroupMembership, Vote};
 
 /// Creates the store in `config.dir`, which holds none, and closes it. Its log begins after `term`.
@@ -30,7 +30,7 @@ fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World)
     let me = config.raft_id;
     store.load_or_init_raft_id(me)?;
     let at = LogId::new(LeaderId::new(term, me), 1);
-    let group = sole_membership(me, config.to_member())?;
+    let group = single_member_membership(me, config.to_member())?;
     let meta = SnapshotMeta {
         last_log_id: Some(at),
         last_membership: StoredGroupMembership::new(Some(at), group),

@@ -93,7 +93,7 @@ async fn a_failed_store_is_reported_everywhere_and_does_not_count() {
     let (leader, _) = swarm.leader().await;
     let failed = leader % 3 + 1;
     let other = 6 - leader - failed;
-    swarm.at(failed).core.place.break_writes();
+    swarm.at(failed).core.place.simulate_write_failure();
     swarm.write("missed").await;
     let error = tokio::time::timeout_at(by().into(), swarm.at(failed).wait_for_failure()).await;
     assert!(error.unwrap().message.contains("cannot write"));

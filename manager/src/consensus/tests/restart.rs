@@ -85,7 +85,7 @@ async fn disk_failure_is_reported_and_others_continue() {
     let (leader, _) = swarm.leader().await;
     let mut fatal = swarm.at(leader).watch_fatal_error();
     assert!(fatal.borrow().is_none());
-    swarm.at(leader).core.place.break_writes();
+    swarm.at(leader).core.place.simulate_write_failure();
     let deadline = by();
     while fatal.borrow_and_update().is_none() {
         assert!(std::time::Instant::now() < deadline);

@@ -100,7 +100,12 @@ async fn locking_reseals_the_store_while_running() {
     let kept = swarm.at(1).core.place.sealer().keys().path().to_owned();
     let lock = UnlockKey::from_bytes(&[9; 32]).unwrap();
     let manager = swarm.at(1).core.place.sealer().clone();
-    assert!(manager.keys().apply_unlock_key(Some(&lock), 1).unwrap());
+    assert!(
+        manager
+            .keys()
+            .apply_autolock_setting(Some(&lock), 1)
+            .unwrap()
+    );
     let (sealed, ()) = tokio::join!(swarm.at(1).reencrypt(), async {
         for n in 0..50 {
             put_secret(&swarm, &format!("meanwhile{n}"), b"x").await;
@@ -113,7 +118,7 @@ async fn locking_reseals_the_store_while_running() {
     snapshot(&swarm, 1).await;
     // From here on only the key that is now in the key file decrypts the store.
     swarm.kill(1);
-    manager.keys().apply_unlock_key(None, 2).unwrap();
+    manager.keys().apply_autolock_setting(None, 2).unwrap();
     assert_eq!(keys_in(swarm.disk(1)).path(), kept);
     let opened = keys_in(swarm.disk(1)).data_keys();
     assert_eq!(

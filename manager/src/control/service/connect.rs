@@ -44,12 +44,15 @@ impl ControlService {
         requests: ContainerRequests,
         pending: &mut PendingAuditRecord,
     ) -> Result<ContainerResponses> {
-        let (reference, container) = companions::split_reference(&reach.reference);
+        let (reference, container) = companions::split_container_reference(&reach.reference);
         let task = reach::find_running_task(world, reference)?;
         containers::check_task_container(world, task, container)?;
-        pending.set_object(companions::format_reference(&task.short_name(), container));
+        pending.set_object(companions::format_container_reference(
+            &task.short_name(),
+            container,
+        ));
         reach::log_container_access(world, &call.caller, task, &reach);
-        reach.reference = companions::format_reference(task.id(), container);
+        reach.reference = companions::format_container_reference(task.id(), container);
         if let Some(What::Processes(processes)) = &mut reach.what
             && !call.rights.may_see_command_lines(world, task)
         {

@@ -106,7 +106,7 @@ impl ControlService {
             managers::add_health_to_explanation(&mut explanation, world, &voters, unhealthy);
             explanation::summarize_swarm_problems(&mut explanation);
         }
-        let view = self.cluster_status_view();
+        let view = self.live_manager_status();
         for node in &mut explanation.nodes {
             view.add_manager_status(node);
         }

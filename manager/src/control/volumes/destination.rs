@@ -46,11 +46,15 @@ impl BackupDestinationChecker {
         deadline: Instant,
     ) -> Vec<Problem> {
         let limit = deadline.saturating_duration_since(Instant::now()) / 2;
-        let tried = tokio::time::timeout(limit, self.check_managers(parts, world));
+        let tried = tokio::time::timeout(limit, self.check_destination_on_managers(parts, world));
         tried.await.unwrap_or_default()
     }
 
-    async fn check_managers(&self, parts: &ControlDependencies, world: &World) -> Vec<Problem> {
+    async fn check_destination_on_managers(
+        &self,
+        parts: &ControlDependencies,
+        world: &World,
+    ) -> Vec<Problem> {
         let Some(schedule) = world
             .cluster()
             .and_then(|found| backup::cluster_backup_schedule(found))

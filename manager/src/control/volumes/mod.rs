@@ -35,11 +35,11 @@ use skep_core::read::volumes::{
 use skep_core::resolve;
 use skep_core::state::World;
 
-use self::removal::record_copy_deleted;
+use self::removal::record_volume_copy_deleted;
 use super::dependencies::ControlDependencies;
 use super::reach::{
     ContainerRequests, ContainerResponses, add_node_info_to_responses, describe_caller,
-    describe_request,
+    describe_container_operation,
 };
 use crate::images::node_timeout_error;
 use crate::seam::new_write_request;
@@ -225,7 +225,10 @@ pub(super) async fn connect_to_node(
         }
         _ => {}
     }
-    let (who, what) = (describe_caller(caller), describe_request(&reach));
+    let (who, what) = (
+        describe_caller(caller),
+        describe_container_operation(&reach),
+    );
     tracing::info!(who, node = name, what, "node accessed");
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;

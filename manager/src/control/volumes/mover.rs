@@ -114,7 +114,7 @@ pub(in crate::control) async fn run_volume_jobs(parts: Arc<ControlDependencies>)
         }
         let is_behind = leads && !world.supports_volumes();
         if is_behind {
-            raise_schema_level(&parts, &world).await;
+            raise_schema_level_if_needed(&parts, &world).await;
         }
         drop(world);
         tokio::select! {
@@ -136,10 +136,10 @@ pub(super) fn affects_volumes(changed: &ObjectChange) -> bool {
 
 /// Raises the state's level once a service mounts a named volume or a deployer exists, and every manager
 /// knows the level. The planner then adopts the volumes, and nodes report what their hosts use.
-async fn raise_schema_level(parts: &ControlDependencies, world: &World) {
+async fn raise_schema_level_if_needed(parts: &ControlDependencies, world: &World) {
     let Some(level) = world
-        .level_needed_for_volumes()
-        .or(world.level_needed_for_owners())
+        .schema_level_needed_for_volumes()
+        .or(world.schema_level_needed_for_owners())
     else {
         return;
     };
@@ -176,7 +176,7 @@ async fn delete_discarded_copy(
         };
         let mut line = VolumeStream::open(parts, node_id, What::RemoveVolume(remove)).await?;
         while line.from.next(DELETE_TIMEOUT).await?.is_some() {}
-        super::record_copy_deleted(parts, name, node_id).await
+        super::record_volume_copy_deleted(parts, name, node_id).await
     };
     let mut pause = RETRY_PAUSE;
     while let Err(error) = attempt().await {

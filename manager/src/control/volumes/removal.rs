@@ -56,7 +56,7 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
 }
 
 /// Records that a node's engine no longer has the volume.
-pub(super) async fn record_copy_deleted(
+pub(super) async fn record_volume_copy_deleted(
     parts: &ControlDependencies,
     name: &str,
     node_id: &str,
@@ -82,7 +82,7 @@ pub(super) fn record_removal_on_success(
         async move {
             let response = response?;
             if matches!(&response.item, Some(Item::End(end)) if end.error.is_empty()) {
-                record_copy_deleted(&parts, &name, &node_id).await?;
+                record_volume_copy_deleted(&parts, &name, &node_id).await?;
             }
             Ok(response)
         }

@@ -31,7 +31,7 @@ impl LogBroker {
     }
 
     /// Makes log subscriptions of these services, whose tasks were placed or removed, check again.
-    pub fn refresh_for_services(&self, services: &BTreeSet<ServiceId>) {
+    pub fn notify_service_subscriptions(&self, services: &BTreeSet<ServiceId>) {
         if services.is_empty() {
             return;
         }

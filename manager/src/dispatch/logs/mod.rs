@@ -47,7 +47,9 @@ impl LogTarget {
         if !request.labels.is_empty() {
             return Ok(Self::Labels(request.labels.clone()));
         }
-        let id = companions::split_reference(&request.reference).0.to_owned();
+        let id = companions::split_container_reference(&request.reference)
+            .0
+            .to_owned();
         if world.service(&id).is_some() {
             Ok(Self::Service(id))
         } else if world.task(&id).is_some() {

@@ -76,7 +76,9 @@ async fn relay_message(
         subscription.changed.notify_one();
     }
     let world = term.world();
-    let read = subscription.relay_lines(&world, part, message.lines).await;
+    let read = subscription
+        .relay_lines_in_order(&world, part, message.lines)
+        .await;
     !read || message.end || !subscription.tracker().is_active(part)
 }
 

@@ -95,7 +95,7 @@ async fn relay_logs(
 ) {
     // A manager that forwarded the call here finds the next leader itself.
     let resumes = request.follow && !forwarded;
-    let mut resume = ResumeState::new(request);
+    let mut resume = LogResumeState::new(request);
     while let Some(response) = source.next().await {
         let next = match response {
             Ok(response) => {
@@ -125,7 +125,7 @@ async fn relay_logs(
 
 /// Positions in the tasks' logs, from which the next leader's stream resumes.
 #[derive(Debug, Default)]
-struct ResumeState {
+struct LogResumeState {
     request: LogsRequest,
     relayed: BTreeMap<String, i64>,
     introduced: BTreeSet<String>,
@@ -135,7 +135,7 @@ struct ResumeState {
     tasks_max: usize,
 }
 
-impl ResumeState {
+impl LogResumeState {
     fn new(request: LogsRequest) -> Self {
         Self {
             request,
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn next_leader_resumes_where_the_last_one_stopped() {
-        let mut resume = ResumeState::new(LogsRequest {
+        let mut resume = LogResumeState::new(LogsRequest {
             follow: true,
             tail: Some(3),
             ..LogsRequest::default()
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn tasks_that_ended_long_ago_take_no_memory() {
-        let mut resume = ResumeState::new(LogsRequest {
+        let mut resume = LogResumeState::new(LogsRequest {
             follow: true,
             ..LogsRequest::default()
         });

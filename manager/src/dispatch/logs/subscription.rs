@@ -49,7 +49,9 @@ impl Subscription {
     ) -> Self {
         Self {
             target,
-            container: companions::split_reference(&request.reference).1.to_owned(),
+            container: companions::split_container_reference(&request.reference)
+                .1
+                .to_owned(),
             follow: request.follow,
             turns: TimestampMerger::new(request.follow.then_some(ORDER_WAIT)),
             changed: Notify::new(),
@@ -65,14 +67,19 @@ impl Subscription {
 
     /// Relays a node's lines, once no other node has older ones and the reader has room. Returns
     /// false when the reader is gone.
-    pub async fn relay_lines(&self, world: &World, part: &str, lines: Vec<LogLine>) -> bool {
+    pub async fn relay_lines_in_order(
+        &self,
+        world: &World,
+        part: &str,
+        lines: Vec<LogLine>,
+    ) -> bool {
         let lines = self.tracker().filter_new_lines(part, lines);
         let mut lines = lines.into_iter().peekable();
         while let Some(at_ns) = lines.peek().map(|line| line.at_ns) {
             let until_ns = self.turns.wait_for_turn(part, at_ns).await;
             let next = || lines.next_if(|line| line.at_ns <= until_ns);
             let due: Vec<LogLine> = std::iter::from_fn(next).collect();
-            if !self.forward_lines(world, due).await {
+            if !self.send_lines_with_metadata(world, due).await {
                 return false;
             }
         }
@@ -80,7 +87,7 @@ impl Subscription {
         true
     }
 
-    async fn forward_lines(&self, world: &World, lines: Vec<LogLine>) -> bool {
+    async fn send_lines_with_metadata(&self, world: &World, lines: Vec<LogLine>) -> bool {
         let mut newest = BTreeMap::new();
         for line in &lines {
             let at_ns: &mut i64 = newest.entry(line.task_id.clone()).or_insert(line.at_ns);
@@ -113,7 +120,7 @@ fn log_source(world: &World, task_id: &str) -> LogSource {
         task_id: task_id.to_owned(),
         ..LogSource::default()
     };
-    if let Some(task) = world.task(companions::split_reference(task_id).0) {
+    if let Some(task) = world.task(companions::split_container_reference(task_id).0) {
         source.service_id = task.service_id.clone();
         source.service_name = task.service_name.clone();
         source.slot = task.slot;
@@ -155,7 +162,7 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
         let wanted: Vec<RequestedTask> = tasks
             .iter()
             .map(|task| RequestedTask {
-                task_id: companions::format_reference(task.id(), &subscription.container),
+                task_id: companions::format_container_reference(task.id(), &subscription.container),
                 node_id: task.node_id.clone(),
             })
             .collect();
@@ -243,7 +250,7 @@ mod tests {
             let part = &parts[n].0;
             assert!(
                 subscription
-                    .relay_lines(&world, part, lines(task_id, times))
+                    .relay_lines_in_order(&world, part, lines(task_id, times))
                     .await
             );
             subscription.turns.remove_source(part);

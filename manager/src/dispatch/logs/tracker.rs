@@ -69,7 +69,7 @@ impl NodeLogRequest {
     }
 
     /// Whether the tasks need no other log request.
-    fn still_covers_tasks(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
+    fn needs_no_new_request(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
         match self.state {
             RequestState::Asked(_) | RequestState::Streaming | RequestState::Ended => true,
             RequestState::Broken(_) => self.awaits_retry(session_of, now_ns),
@@ -303,7 +303,7 @@ impl LogRequestTracker {
         now_ns: u64,
     ) -> BTreeMap<String, Vec<String>> {
         let parts = self.parts.values();
-        let covering = parts.filter(|part| part.still_covers_tasks(session_of, now_ns));
+        let covering = parts.filter(|part| part.needs_no_new_request(session_of, now_ns));
         let covered: BTreeSet<&String> = covering.flat_map(|part| &part.tasks).collect();
         let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for wanted in wanted {

@@ -199,6 +199,6 @@ impl NetworkChanges {
 /// to keep running; and its main container has not exited before the others.
 pub(super) fn accepts_connections(task: &Task) -> bool {
     task.state() == TaskState::Running
-        && task.desired() == task.target_state()
+        && task.desired() == task.desired_state_after_start()
         && !task.has_exited()
 }

@@ -40,7 +40,7 @@ impl<'a> PortRouting<'a> {
         }
         let determine = || {
             let template = self.service.template(template_version)?;
-            remap_ports(self.published, template.endpoint.as_ref()?)
+            remap_target_ports(self.published, template.endpoint.as_ref()?)
         };
         let ports = self.by_version.entry(template_version);
         ports.or_insert_with(determine).as_deref()
@@ -49,7 +49,10 @@ impl<'a> PortRouting<'a> {
 
 /// Returns the published ports with the targets that they have in a template's endpoint; see
 /// [`PortRouting::ports_for_template`].
-fn remap_ports(published: &[PortConfig], endpoint: &EndpointSpec) -> Option<Vec<PortConfig>> {
+fn remap_target_ports(
+    published: &[PortConfig],
+    endpoint: &EndpointSpec,
+) -> Option<Vec<PortConfig>> {
     let mut target_of = BTreeMap::new();
     let mut targets = BTreeSet::new();
     let own = endpoint.ports.iter();

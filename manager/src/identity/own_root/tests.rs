@@ -42,7 +42,9 @@ fn rotation_request(spoil: impl FnOnce(&mut CertificateParams)) -> RotateRootCa 
 }
 
 fn refused(asked: &RotateRootCa) -> Error {
-    parse_custom_root(asked, now_ns()).map(|_| ()).unwrap_err()
+    parse_custom_root_ca(asked, now_ns())
+        .map(|_| ())
+        .unwrap_err()
 }
 
 #[test]
@@ -58,7 +60,7 @@ fn every_key_type_and_encoding_yields_a_usable_root() {
     ] {
         let pair = parse_key_pair(key.as_bytes()).unwrap_or_else(|e| panic!("{form}: {e}"));
         let asked = asked(&params(), &pair, &key);
-        let own = parse_custom_root(&asked, now_ns()).unwrap().unwrap();
+        let own = parse_custom_root_ca(&asked, now_ns()).unwrap().unwrap();
         let root = own.root_ca().clone();
         assert_eq!(root.digest, root_digest(&root.cert_pem), "{form}");
         assert!(
@@ -85,7 +87,7 @@ fn every_key_type_and_encoding_yields_a_usable_root() {
 fn certificate_and_key_are_given_together_or_generated() {
     let good = rotation_request(|_| {});
     assert!(
-        parse_custom_root(&RotateRootCa::default(), now_ns())
+        parse_custom_root_ca(&RotateRootCa::default(), now_ns())
             .unwrap()
             .is_none()
     );
@@ -265,7 +267,7 @@ proptest::proptest! {
             (good.ca_cert.clone(), spoil(&good.ca_key, "EC PRIVATE KEY")),
         ] {
             let asked = RotateRootCa { ca_cert: cert, ca_key: key, ..RotateRootCa::default() };
-            let _ = parse_custom_root(&asked, now_ns());
+            let _ = parse_custom_root_ca(&asked, now_ns());
         }
     }
 }

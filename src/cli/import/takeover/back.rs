@@ -19,7 +19,7 @@ use skep_proto::v1::{Service, SetStopped, VolumeKind};
 use skep_proto::{Code, Error, Result};
 
 use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_target_swarm};
-use crate::cli::stack::apply::{remove_network_request, remove_service_request};
+use crate::cli::stack::apply::{build_remove_network_request, build_remove_service_request};
 use crate::cli::{CommandError, CommandResult, Exit, exit_if_failed};
 use crate::ui::Ui;
 
@@ -123,7 +123,7 @@ impl Takeover<'_> {
             }
             own.push(found.clone());
         }
-        self.put_on_standby(&own, has_started).await?;
+        self.stop_and_mark_services(&own, has_started).await?;
         let all: Vec<&SourceService> = services.iter().collect();
         let kept =
             networks_with_custom_subnets(&convert_services(old, &all, &ExistingNames::default()));
@@ -131,10 +131,10 @@ impl Takeover<'_> {
             return Ok(());
         }
         // The engines need these subnets for Docker's networks again.
-        let services = own.iter().map(remove_service_request);
+        let services = own.iter().map(build_remove_service_request);
         let networks = new.networks.iter();
         let networks = networks.filter(|n| kept.iter().any(|name| name == n.name()));
-        for verb in services.chain(networks.map(remove_network_request)) {
+        for verb in services.chain(networks.map(build_remove_network_request)) {
             if let Err(error) = self.client.write(verb).await {
                 ui.warning(&error.to_string());
             }
@@ -193,7 +193,11 @@ impl Takeover<'_> {
 
     /// Stops services of this swarm and puts them on standby, so that only a takeover starts them again.
     /// With `wait`, returns when their containers have ended.
-    pub(super) async fn put_on_standby(&self, services: &[Service], wait: bool) -> Result<()> {
+    pub(super) async fn stop_and_mark_services(
+        &self,
+        services: &[Service],
+        wait: bool,
+    ) -> Result<()> {
         for service in services {
             let mut service = service.clone();
             let began = Instant::now();

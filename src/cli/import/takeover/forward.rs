@@ -44,7 +44,9 @@ impl Takeover<'_> {
         let is_cold = !setup.kept_subnets.is_empty();
         let mut services = Vec::new();
         if !is_cold {
-            services = self.prepare_services(ui, signals, setup).await?;
+            services = self
+                .create_services_and_containers(ui, signals, setup)
+                .await?;
         }
         self.check_services_unchanged(setup).await?;
         signals.run_interruptible(async {}).await?;
@@ -67,7 +69,9 @@ impl Takeover<'_> {
                 )?;
                 signals.wait_for_next_poll().await?;
             }
-            services = self.prepare_services(ui, signals, setup).await?;
+            services = self
+                .create_services_and_containers(ui, signals, setup)
+                .await?;
         }
         let mut progress = ui.progress(false);
         let mut switch = CutoverState {
@@ -78,7 +82,7 @@ impl Takeover<'_> {
             has_started,
         };
         let result = self
-            .switch_services(&mut progress, signals, old, &mut switch)
+            .start_and_monitor_services(&mut progress, signals, old, &mut switch)
             .await;
         progress.finish();
         result
@@ -86,7 +90,7 @@ impl Takeover<'_> {
 
     /// Creates the objects, and waits until the services' containers exist. Returns the services, in
     /// the order of the members.
-    async fn prepare_services(
+    async fn create_services_and_containers(
         &self,
         ui: &mut Ui,
         signals: &mut InterruptSignals,
@@ -106,7 +110,7 @@ impl Takeover<'_> {
             if let Verb::RemoveService(remove) = &step.verb {
                 // Once it is removed, nobody can tell whether its containers still run.
                 let service = self.client.service(&remove.service).await?;
-                self.put_on_standby(&[service], true).await?;
+                self.stop_and_mark_services(&[service], true).await?;
             }
             let response = self.client.write(step.verb.clone()).await?;
             ui.print_warnings(&response.warnings);
@@ -175,7 +179,7 @@ impl Takeover<'_> {
                 return Err(timeout_error(&late, limit, "--prepare-timeout"));
             }
             if !setup.kept_subnets.is_empty() {
-                self.retry_delayed_tasks(&statuses).await;
+                self.replace_tasks_in_backoff(&statuses).await;
             }
             signals.wait_for_next_poll().await?;
         }
@@ -269,7 +273,7 @@ impl Takeover<'_> {
     }
 
     /// Replaces tasks that wait for their restart delay. One that has started meanwhile may be refused.
-    async fn retry_delayed_tasks(&self, statuses: &ServiceStatuses) {
+    async fn replace_tasks_in_backoff(&self, statuses: &ServiceStatuses) {
         for task in statuses.values().flat_map(|status| &status.retry) {
             let replace = ReplaceTask { task: task.clone() };
             let _ = self.client.write(Verb::ReplaceTask(replace)).await;
@@ -277,7 +281,7 @@ impl Takeover<'_> {
     }
 
     /// Starts each service as soon as it may, and waits until all have run for the monitor period.
-    async fn switch_services(
+    async fn start_and_monitor_services(
         &self,
         progress: &mut Progress<'_>,
         signals: &mut InterruptSignals,
@@ -299,7 +303,7 @@ impl Takeover<'_> {
             let tasks = self.list_skep_tasks(switch.services).await?;
             let statuses = switch.update_service_statuses(&tasks, &started)?;
             show_service_statuses(progress, &statuses);
-            self.retry_delayed_tasks(&statuses).await;
+            self.replace_tasks_in_backoff(&statuses).await;
 
             let pairs = || {
                 switch

@@ -14,7 +14,7 @@ use skep_proto::v1::{FileSpec, Kind};
 use skep_proto::{Code, Error, Result};
 
 use super::{InterruptSignals, POLL_INTERVAL, Takeover};
-use crate::cli::if_found;
+use crate::cli::none_if_not_found;
 use crate::ui::Ui;
 
 /// Longest wait for the exit status of `cat`, once its output has ended.
@@ -173,7 +173,7 @@ impl Takeover<'_> {
     async fn remove_secret_reader(&self) -> Result<()> {
         let target = format!("/services/{READER}");
         let removed = self.docker.send(Method::DELETE, &target, &Value::Null);
-        if_found(removed.await).map(drop)
+        none_if_not_found(removed.await).map(drop)
     }
 
     async fn copy_secret(&self, container: &str, secret: &Value) -> Result<()> {

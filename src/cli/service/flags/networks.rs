@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec};
 
 use super::{add_or_replace, alone};
-use crate::cli::if_found;
+use crate::cli::none_if_not_found;
 
 /// Network flags of `create`.
 #[derive(Debug, Default, clap::Args)]
@@ -51,7 +51,7 @@ impl UpdateFlags {
         let added = self.network_add.iter_mut().map(|a| &mut a.network);
         for reference in added.chain(&mut self.network_rm) {
             // An unknown name may be one of the engines' own networks; the managers validate it.
-            if let Some(network) = if_found(client.network(reference).await)? {
+            if let Some(network) = none_if_not_found(client.network(reference).await)? {
                 let name = std::mem::replace(reference, network.id().to_owned());
                 self.names.insert(reference.clone(), name);
             }
@@ -99,11 +99,11 @@ pub struct EndpointFlags {
     local_first: Option<bool>,
     /// Port of the virtual IP that leads to another port of the tasks, such as 80:8080 (can be
     /// repeated; replaces all; "" removes them)
-    #[arg(long, value_name = "PORT:TARGET[/PROTOCOL]", value_parser = parse_virtual_port)]
+    #[arg(long, value_name = "PORT:TARGET[/PROTOCOL]", value_parser = parse_vip_port_mapping)]
     virtual_port: Option<Vec<PortSpec>>,
 }
 
-fn parse_virtual_port(text: &str) -> std::result::Result<PortSpec, String> {
+fn parse_vip_port_mapping(text: &str) -> std::result::Result<PortSpec, String> {
     match text {
         "" => Ok(PortSpec::new()),
         text => parse::parse_port_spec(text),
@@ -158,14 +158,14 @@ mod tests {
             endpoint_mode: Some(parse::parse_enum_variant::<EndpointMode>("dnsrr").unwrap()),
             sticky: Some(true),
             local_first: Some(true),
-            virtual_port: Some(vec![parse_virtual_port("80:8080").unwrap()]),
+            virtual_port: Some(vec![parse_vip_port_mapping("80:8080").unwrap()]),
         };
         both.apply(&mut spec);
         let port = &spec.endpoint.as_ref().unwrap().virtual_ports[0];
         assert_eq!((port.published_port, port.target_port), (80, 8080));
         let vip = EndpointFlags {
             endpoint_mode: Some(EndpointMode::Vip),
-            virtual_port: Some(vec![parse_virtual_port("").unwrap()]),
+            virtual_port: Some(vec![parse_vip_port_mapping("").unwrap()]),
             ..EndpointFlags::default()
         };
         vip.apply(&mut spec);

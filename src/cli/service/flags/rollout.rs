@@ -42,7 +42,7 @@ pub struct UpdateFlags {
 
 impl UpdateFlags {
     pub(super) fn apply(&self, config: &mut Option<UpdateConfig>) {
-        RolloutValues {
+        UpdateConfigOverrides {
             parallelism: self.update_parallelism,
             delay_ns: self.update_delay,
             failure_action: self.update_failure_action,
@@ -86,7 +86,7 @@ pub struct RollbackFlags {
 
 impl RollbackFlags {
     pub(super) fn apply(&self, config: &mut Option<UpdateConfig>) {
-        RolloutValues {
+        UpdateConfigOverrides {
             parallelism: self.rollback_parallelism,
             delay_ns: self.rollback_delay,
             failure_action: self.rollback_failure_action,
@@ -94,7 +94,7 @@ impl RollbackFlags {
             monitor_ns: self.rollback_monitor,
             order: self.rollback_order,
             progress_deadline_ns: self.rollback_progress_deadline,
-            ..RolloutValues::default()
+            ..UpdateConfigOverrides::default()
         }
         .apply(config);
     }
@@ -110,7 +110,7 @@ fn parse_rollback_action(word: &str) -> Result<FailureAction, String> {
 
 /// Given values of the update or rollback flags.
 #[derive(Debug, Default, PartialEq)]
-struct RolloutValues {
+struct UpdateConfigOverrides {
     parallelism: Option<u64>,
     delay_ns: Option<i64>,
     failure_action: Option<FailureAction>,
@@ -122,7 +122,7 @@ struct RolloutValues {
     auto_promote: Option<bool>,
 }
 
-impl RolloutValues {
+impl UpdateConfigOverrides {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
         if *self == Self::default() {
             return;
@@ -155,18 +155,18 @@ mod tests {
     #[test]
     fn setting_one_flag_keeps_default_parallelism() {
         let mut config = None;
-        RolloutValues::default().apply(&mut config);
+        UpdateConfigOverrides::default().apply(&mut config);
         assert_eq!(config, None, "nothing given, nothing made");
-        RolloutValues {
+        UpdateConfigOverrides {
             delay_ns: Some(3),
-            ..RolloutValues::default()
+            ..UpdateConfigOverrides::default()
         }
         .apply(&mut config);
         let made = config.unwrap();
         assert_eq!((made.parallelism, made.delay_ns), (1, 3));
-        RolloutValues {
+        UpdateConfigOverrides {
             parallelism: Some(0),
-            ..RolloutValues::default()
+            ..UpdateConfigOverrides::default()
         }
         .apply(&mut config);
         assert_eq!(config.unwrap().parallelism, 0);

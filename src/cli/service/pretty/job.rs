@@ -44,12 +44,18 @@ pub(super) fn write_mode(
             writeln!(text, " Skipped:\t{}", status.skipped)?;
         }
     }
-    let line = |run: &JobRun| format!(" {}:\t\t{}", run.iteration, format_outcome(run, now));
+    let line = |run: &JobRun| {
+        format!(
+            " {}:\t\t{}",
+            run.iteration,
+            format_job_run_outcome(run, now)
+        )
+    };
     write_section(text, "Runs:", status.runs.iter().map(line))
 }
 
 /// Formats a job run's outcome: `succeeded 2 minutes ago, 3 tasks completed, 0 failed`.
-fn format_outcome(run: &JobRun, now: i64) -> String {
+fn format_job_run_outcome(run: &JobRun, now: i64) -> String {
     let ago = |at: i64| human::ago(now, at).to_lowercase();
     if run.ended_at_ns == 0 {
         return format!("running, started {}", ago(run.started_at_ns));
@@ -73,7 +79,7 @@ pub(super) fn write_dependencies(text: &mut String, spec: &ServiceSpec) -> Resul
         );
         match dependency.timeout_ns {
             ..=0 => line,
-            ns => format!("{line} within {}", human::exact_duration(ns)),
+            ns => format!("{line} within {}", human::format_exact_duration(ns)),
         }
     });
     write_section(text, "Depends on:", lines)

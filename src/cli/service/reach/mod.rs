@@ -13,7 +13,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
 use skep_proto::{Error, Result};
 
-use crate::cli::{CommandError, CommandResult, Exit, if_found};
+use crate::cli::{CommandError, CommandResult, Exit, none_if_not_found};
 use crate::ui::{Ui, signals, terminal};
 
 /// Returns the size of this terminal.
@@ -24,7 +24,7 @@ fn terminal_size() -> Option<TerminalSize> {
 
 /// Returns the reference to a container of `reference`; `None` is the main one.
 pub(super) fn container_reference(reference: &str, container: Option<&str>) -> String {
-    companions::format_reference(reference, container.unwrap_or_default())
+    companions::format_container_reference(reference, container.unwrap_or_default())
 }
 
 /// Forwards stdin to the container, if `stdin` is set, and its output to the terminal. Returns the
@@ -44,7 +44,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
         tokio::spawn(to.clone().forward_input(tokio::io::stdin()));
     }
     if names.tty {
-        tokio::spawn(forward_resizes(to.clone()));
+        tokio::spawn(forward_terminal_resizes(to.clone()));
     }
     let ended = loop {
         match from.next().await {
@@ -64,7 +64,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
     ended
 }
 
-async fn forward_resizes(to: ContainerSender) {
+async fn forward_terminal_resizes(to: ContainerSender) {
     let Ok(mut changes) = signals::watch_resizes() else {
         return;
     };
@@ -79,7 +79,7 @@ async fn forward_resizes(to: ContainerSender) {
 
 /// Returns the tasks of `reference`: all of a service, or a single one.
 pub async fn fetch_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
-    let Some(service) = if_found(client.service(reference).await)? else {
+    let Some(service) = none_if_not_found(client.service(reference).await)? else {
         return Ok(vec![client.task(reference).await?]);
     };
     let of_service = filter_term("service", service.id());

@@ -65,7 +65,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         } else {
             format!(" to {}", args.file.display())
         },
-        format_counts(&written.kinds),
+        format_object_counts(&written.kinds),
         human::bytes(written.bytes)
     ));
     Ok(())
@@ -108,7 +108,7 @@ async fn write_backup(
 }
 
 /// Formats object counts, such as `2 nodes, 1 service`.
-pub(super) fn format_counts(kinds: &BTreeMap<Kind, u64>) -> String {
+pub(super) fn format_object_counts(kinds: &BTreeMap<Kind, u64>) -> String {
     let shown = kinds.iter().filter(|(kind, _)| **kind != Kind::Cluster);
     let counts = shown.map(|(kind, count)| format_count(*count, kind.word()));
     counts.collect::<Vec<_>>().join(", ")

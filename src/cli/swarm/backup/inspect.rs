@@ -9,7 +9,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::{BackupHead, Kind, Meta, Object, object};
 
-use super::create::format_counts;
+use super::create::format_object_counts;
 use super::secret::DecryptionFlags;
 use crate::backup::BackupInput;
 use crate::cli::CommandResult;
@@ -59,7 +59,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
         head.version,
         head.cluster_id,
         human::rfc3339(head.at_ns),
-        format_counts(&kinds)
+        format_object_counts(&kinds)
     ));
     let now_ns = ui.now_ns();
     let ago = |ns: i64| human::ago(now_ns, ns).to_lowercase();

@@ -68,7 +68,7 @@ impl Flags {
                     Err(error) => return Err(error),
                 }
                 if started.elapsed() > self.wait_timeout {
-                    let waited = human::exact_duration(to_nanos(self.wait_timeout));
+                    let waited = human::format_exact_duration(to_nanos(self.wait_timeout));
                     let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::timeout(text).hint(
                         "the backup continues in the background; if it fails, skep explain shows \

@@ -84,7 +84,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !args.only.is_empty() {
         return only::run(&args, ui, &client).await;
     }
-    client.daemon_client("swarm restore")?;
+    client.local_daemon_client("swarm restore")?;
     if client.info().await?.state() != SwarmState::Inactive {
         // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
         let hint = match args.open_backup(false).await {
@@ -154,7 +154,7 @@ fn send_backup(
         decoder.push(&data);
         while decoder
             .next_item()
-            .map_err(|e| content.annotate_error(e))?
+            .map_err(|e| content.error_with_file_name(e))?
             .is_some()
         {}
         let request = RestoreRequest {
@@ -166,5 +166,7 @@ fn send_backup(
             return Ok(());
         }
     }
-    decoder.finish().map_err(|e| content.annotate_error(e))
+    decoder
+        .finish()
+        .map_err(|e| content.error_with_file_name(e))
 }

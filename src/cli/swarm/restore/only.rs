@@ -17,10 +17,10 @@ use super::volumes::BackedUpVolumes;
 use crate::backup::DecryptedContent;
 use crate::cli::converge::wait_for_convergence;
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
-use crate::cli::stack::apply::remove_references;
+use crate::cli::stack::apply::remove_references_to_new_objects;
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
-use crate::cli::{CommandResult, if_found};
+use crate::cli::{CommandResult, none_if_not_found};
 use crate::ui::Ui;
 
 /// Kinds of objects that `--only` can restore, in the order of their dependencies.
@@ -82,10 +82,10 @@ pub async fn run(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
                 }
             }
             let spec = replace_ids_with_names(service, &selected);
-            let now = if_found(client.service(service.name()).await)?;
+            let now = none_if_not_found(client.service(service.name()).await)?;
             let now = now.filter(|now| now.name().eq_ignore_ascii_case(service.name()));
             let mut planned = spec.clone();
-            remove_references(&mut planned, |kind, name| {
+            remove_references_to_new_objects(&mut planned, |kind, name| {
                 new.contains(&(kind, name.to_owned()))
             });
             let foreseen = build_service_upsert(planned, now.as_ref());
@@ -202,7 +202,7 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
         what: format!("{} {name}: {what}", kind.word()),
         verb,
     };
-    let now = if_found(client.get(kind, &name).await)?;
+    let now = none_if_not_found(client.get(kind, &name).await)?;
     // `get` also finds objects by id prefix, so the name has to be compared.
     let now = now.filter(|now| self::display_name(now).eq_ignore_ascii_case(&name));
     if let Some(object::Object::Network(network)) = &object.object {

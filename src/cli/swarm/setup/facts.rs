@@ -63,7 +63,7 @@ pub(super) struct Info {
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct Membership {
     #[serde(rename = "LocalNodeState")]
-    pub state: State,
+    pub state: LocalNodeState,
     #[serde(rename = "NodeID")]
     pub node_id: String,
     #[serde(rename = "ClusterID")]
@@ -76,7 +76,7 @@ pub(super) struct Membership {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(super) enum LocalNodeState {
     #[default]
     Inactive,
     Pending,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::Role;
 use skep_proto::{Error, Result};
 
-use super::facts::{Info, Node, State, SwarmMembers};
+use super::facts::{Info, LocalNodeState, Node, SwarmMembers};
 
 /// Name of a new context, unless `--name` is given.
 const CONTEXT_NAME: &str = "swarm";
@@ -76,7 +76,9 @@ pub(super) fn choose_swarm(
         }
     };
     if cluster_id.is_none() {
-        let has_failed_node = hosts.values().any(|h| h.swarm.state != State::Inactive);
+        let has_failed_node = hosts
+            .values()
+            .any(|h| h.swarm.state != LocalNodeState::Inactive);
         if has_failed_node || (!hosts.contains_key(&0) && hosts.len() * 2 <= listed) {
             return Err(Error::precondition(
                 "cannot create a swarm, because a host that failed may already be in one",
@@ -91,7 +93,7 @@ pub(super) fn choose_swarm(
 }
 
 /// Checks that a host is in no swarm, or is a running node of this one.
-pub(super) fn check_membership(info: &Info, cluster_id: Option<&str>) -> Result<()> {
+pub(super) fn check_active_or_unjoined(info: &Info, cluster_id: Option<&str>) -> Result<()> {
     let swarm = &info.swarm;
     if !swarm.cluster_id.is_empty() && Some(&*swarm.cluster_id) != cluster_id {
         return Err(Error::precondition(format!(
@@ -101,10 +103,10 @@ pub(super) fn check_membership(info: &Info, cluster_id: Option<&str>) -> Result<
         .hint("to move the host, run skep swarm leave on it first"));
     }
     match swarm.state {
-        State::Inactive | State::Active => Ok(()),
-        State::Locked => Err(Error::precondition("the manager is locked")
+        LocalNodeState::Inactive | LocalNodeState::Active => Ok(()),
+        LocalNodeState::Locked => Err(Error::precondition("the manager is locked")
             .hint("run skep swarm unlock on the host; skep swarm unlock-key shows the key")),
-        State::Pending | State::Error => Err(Error::precondition(format!(
+        LocalNodeState::Pending | LocalNodeState::Error => Err(Error::precondition(format!(
             "the node failed to start: {}",
             swarm.error
         ))

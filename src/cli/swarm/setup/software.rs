@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use skep_proto::{Error, Result};
 
-use super::facts::{HostFacts, Info, State, parse_json};
+use super::facts::{HostFacts, Info, LocalNodeState, parse_json};
 use super::ssh::Ssh;
 
 const UNIT: &str = include_str!("../../../../deploy/skep.service");
@@ -41,7 +41,7 @@ pub(super) fn choose_install_source<'a>(
     packages: &'a [PathBuf],
     own: (&str, &str),
 ) -> Result<Option<InstallSource<'a>>> {
-    if facts.info.swarm.state != State::Inactive {
+    if facts.info.swarm.state != LocalNodeState::Inactive {
         return Ok(None);
     }
     if facts.is_in_docker_swarm {

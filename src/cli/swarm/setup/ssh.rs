@@ -108,12 +108,12 @@ impl Ssh {
     ) -> Result<String> {
         let script = build_script(words);
         let mut command = self.base_command();
-        command.args(["--", host, &remote_command(script.len())]);
+        command.args(["--", host, &root_bootstrap_command(script.len())]);
         let input = script.as_bytes().chain(upload);
         let (status, out, err) = run_with_timeout(command, input, timeout).await?;
         match out.split_once(MARKER) {
             Some((_, out)) if status.success() => Ok(out.to_owned()),
-            started => Err(describe_failure(
+            started => Err(error_from_stderr(
                 host,
                 status.code(),
                 started.is_some(),
@@ -125,7 +125,7 @@ impl Ssh {
 
 /// Returns the command that runs the first `bytes` of stdin as root, and leaves the rest to them.
 /// It means the same in sh, csh and fish.
-fn remote_command(bytes: usize) -> String {
+fn root_bootstrap_command(bytes: usize) -> String {
     format!(
         "sh -c '[ \"$(id -u)\" = 0 ] || exec sudo -n sh -c \"$0\"; exec sh -c \"$0\"' \
          'eval \"$(dd bs=1 count={bytes} 2>/dev/null)\"'"
@@ -180,7 +180,7 @@ async fn read_text(pipe: Option<impl AsyncRead + Unpin>) -> String {
 }
 
 /// Converts the stderr of a failed step to an error. `started`: the script has begun to run.
-fn describe_failure(host: &str, status: Option<i32>, started: bool, stderr: &str) -> Error {
+fn error_from_stderr(host: &str, status: Option<i32>, started: bool, stderr: &str) -> Error {
     let mut lines: Vec<&str> = stderr.lines().map(str::trim_end).collect();
     lines.retain(|line| !line.is_empty());
     let tail = |lines: &[&str]| {
@@ -248,12 +248,12 @@ mod tests {
 
     #[test]
     fn a_failure_is_told_by_its_origin() {
-        let error = describe_failure("a", Some(255), false, "Host key verification failed.\r\n");
+        let error = error_from_stderr("a", Some(255), false, "Host key verification failed.\r\n");
         assert_eq!(error.message, "ssh failed: Host key verification failed.");
         assert!(error.hint.contains("accept-new"));
-        let error = describe_failure("a", Some(1), false, "sudo: a password is required\n");
+        let error = error_from_stderr("a", Some(1), false, "sudo: a password is required\n");
         assert!(error.hint.contains("sudo without a password"));
-        let error = describe_failure("a", Some(1), true, "Welcome\nError: no\nroom\nHint: rm\n");
+        let error = error_from_stderr("a", Some(1), true, "Welcome\nError: no\nroom\nHint: rm\n");
         assert_eq!((&*error.message, &*error.hint), ("no\n  room", "rm"));
     }
 }

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
 use super::Args;
-use super::facts::{HostFacts, Info, State, SwarmMembers, parse_json};
+use super::facts::{HostFacts, Info, LocalNodeState, SwarmMembers, parse_json};
 use super::host_tracker::HostTracker;
 use super::plan::{self, SavedContext, SetupTarget};
 use super::software::choose_install_source;
@@ -128,7 +128,8 @@ impl Setup<'_, '_> {
         }
         // Only a running daemon can tell which swarm its host is in.
         let info = &facts.info;
-        let is_unknown = info.server_version.is_empty() || info.swarm.state == State::Pending;
+        let is_unknown =
+            info.server_version.is_empty() || info.swarm.state == LocalNodeState::Pending;
         if facts.has_program("skep") && is_unknown {
             self.fleet.set_status(host, "starting the daemon");
             facts.info = parse_json(&self.run_on_host(host, &["start"]).await?)?;
@@ -148,7 +149,7 @@ impl Setup<'_, '_> {
             // Without a goal, a host's own problem is still worth telling.
             let own = Some(info.swarm.cluster_id.clone());
             let swarm = goal.as_ref().map_or(own, |goal| goal.cluster_id.clone());
-            let checked = plan::check_membership(&info, swarm.as_deref());
+            let checked = plan::check_active_or_unjoined(&info, swarm.as_deref());
             self.fleet.record_result(host, checked);
         }
         let goal = goal?;
@@ -205,7 +206,7 @@ impl Setup<'_, '_> {
             }
             let after = self.run_on_host(host, &["info"]).await;
             let after = after.and_then(|text| parse_json::<Info>(&text));
-            if !after.is_ok_and(|info| info.swarm.state == State::Inactive) {
+            if !after.is_ok_and(|info| info.swarm.state == LocalNodeState::Inactive) {
                 let name = self.fleet.host_name(host);
                 let message = format!("cannot tell whether {name} has created the swarm");
                 return Err(Error::unavailable(message).hint("run the command again"));
@@ -237,7 +238,7 @@ impl Setup<'_, '_> {
     async fn join_hosts(&mut self, manager: usize, roster: &SwarmMembers) {
         let (args, fleet) = (self.args, self.fleet);
         let version = self.daemon_info(manager).server_version;
-        let mut newcomers = self.filter_hosts(|info| info.swarm.state == State::Inactive);
+        let mut newcomers = self.filter_hosts(|info| info.swarm.state == LocalNodeState::Inactive);
         newcomers.retain(|&host| {
             let checked = plan::check_host_can_join(&self.daemon_info(host), &version);
             fleet.record_result(host, checked).is_some()

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use skep_proto::Result;
 use skep_proto::v1::Role;
 
-use super::facts::{HostFacts, Info, Membership, State, SwarmMembers};
+use super::facts::{HostFacts, Info, LocalNodeState, Membership, SwarmMembers};
 use super::parse_network;
 use super::plan::{self, SavedContext};
 use super::software::{InstallSource, check_debian_package, choose_install_source};
@@ -17,7 +17,7 @@ fn info(cluster_id: &str) -> Info {
         server_version: "0.1.0".into(),
         engine_error: String::new(),
         swarm: Membership {
-            state: [State::Inactive, State::Active][usize::from(is_member)],
+            state: [LocalNodeState::Inactive, LocalNodeState::Active][usize::from(is_member)],
             node_id: "n1".into(),
             cluster_id: cluster_id.into(),
             is_manager: is_member,
@@ -105,10 +105,13 @@ fn the_first_hosts_become_managers_until_there_are_enough() {
 #[test]
 fn hosts_that_cannot_be_nodes_are_refused() {
     let mut host = info("a");
-    assert!(plan::check_membership(&host, Some("a")).is_ok());
-    assert_refused(plan::check_membership(&host, Some("b")), "another swarm");
-    host.swarm.state = State::Locked;
-    assert_refused(plan::check_membership(&host, Some("a")), "locked");
+    assert!(plan::check_active_or_unjoined(&host, Some("a")).is_ok());
+    assert_refused(
+        plan::check_active_or_unjoined(&host, Some("b")),
+        "another swarm",
+    );
+    host.swarm.state = LocalNodeState::Locked;
+    assert_refused(plan::check_active_or_unjoined(&host, Some("a")), "locked");
     assert!(plan::check_host_can_join(&host, "0.1.0").is_ok());
     assert_refused(plan::check_host_can_join(&host, "0.2.0"), "Skep 0.1.0");
     host.engine_error = "no socket".into();

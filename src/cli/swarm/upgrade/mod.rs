@@ -31,7 +31,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.finish {
-        return finish_upgrade(&client, ui).await;
+        return raise_state_level(&client, ui).await;
     }
     let (cluster, nodes, services, tasks) = tokio::try_join!(
         client.cluster(),
@@ -60,7 +60,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     exit_if_failed(args.check && !plan.is_ready())
 }
 
-async fn finish_upgrade(client: &Client, ui: &mut Ui) -> CommandResult {
+async fn raise_state_level(client: &Client, ui: &mut Ui) -> CommandResult {
     let nodes = client.nodes(Vec::new()).await?;
     let known = nodes.iter().filter_map(|node| node.manager.as_ref());
     let level = known.map(|manager| manager.level).max().unwrap_or(0).max(1);

@@ -70,9 +70,9 @@ impl UpgradePlan {
             notes: Vec::new(),
         };
         plan.check_quorum(&seen.nodes);
-        plan.check_backup(seen);
-        plan.check_service_updates(&seen.services);
-        plan.note_downgrade_window(&seen.cluster);
+        plan.check_recent_backup(seen);
+        plan.check_no_updates_in_progress(&seen.services);
+        plan.note_if_downgrade_possible(&seen.cluster);
         plan
     }
 
@@ -110,7 +110,7 @@ impl UpgradePlan {
         }
     }
 
-    fn check_backup(&mut self, seen: &SwarmSnapshot) {
+    fn check_recent_backup(&mut self, seen: &SwarmSnapshot) {
         let ago = human::ago(seen.now_ns, seen.backup_ns).to_lowercase();
         let age = to_duration(seen.now_ns.saturating_sub(seen.backup_ns));
         match seen.backup_ns {
@@ -126,7 +126,7 @@ impl UpgradePlan {
         }
     }
 
-    fn check_service_updates(&mut self, services: &[Service]) {
+    fn check_no_updates_in_progress(&mut self, services: &[Service]) {
         for service in services {
             let state = service.update_status.as_ref().map(|status| status.state());
             if let Some(State::Updating | State::RollbackStarted | State::Canary) = state {
@@ -138,7 +138,7 @@ impl UpgradePlan {
         }
     }
 
-    fn note_downgrade_window(&mut self, cluster: &Cluster) {
+    fn note_if_downgrade_possible(&mut self, cluster: &Cluster) {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
         if cluster.level.max(1) < newest && self.next_host().is_none() {
             self.notes.push(

@@ -28,7 +28,7 @@ const FREE_PORT: u16 = 20_000;
 struct MarathonImporter {
     stack: ImportedStack,
     remarks: ImportWarnings,
-    objects: read::ObjectReader,
+    objects: read::KeyTrackingReader,
     /// Service names by app path.
     names: BTreeMap<String, String>,
     waits: Vec<(String, Vec<String>)>,
@@ -154,7 +154,7 @@ impl MarathonImporter {
         self.convert_health_check(who, app, &ports, &mut service);
         self.convert_volumes(who, app, &mut service);
         for parameter in &docker.parameters {
-            self.convert_parameter(who, &parameter.key, &parameter.value, &mut service);
+            self.convert_docker_run_flag(who, &parameter.key, &parameter.value, &mut service);
         }
         // Ports and parameters override the app's own variables.
         for line in service.container().env.iter().skip(app.env.len()) {
@@ -302,9 +302,11 @@ impl MarathonImporter {
             kind => kind.trim_start_matches("MESOS_"),
         };
         let test = match (kind, port) {
-            ("COMMAND", _) => Some(probe::shell_check(&check.command.value)),
-            ("HTTP" | "HTTPS", Some(port)) => Some(probe::http_check(kind, port, &check.path)),
-            ("TCP", Some(port)) => Some(probe::tcp_check(port)),
+            ("COMMAND", _) => Some(probe::shell_health_check(&check.command.value)),
+            ("HTTP" | "HTTPS", Some(port)) => {
+                Some(probe::http_health_check(kind, port, &check.path))
+            }
+            ("TCP", Some(port)) => Some(probe::tcp_health_check(port)),
             _ => None,
         };
         let Some(test) = test else {
@@ -372,7 +374,7 @@ impl MarathonImporter {
     }
 
     /// Converts a flag of `docker run`.
-    fn convert_parameter(
+    fn convert_docker_run_flag(
         &mut self,
         who: &str,
         key: &str,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::import::field_use::TrackedField;
 use crate::import::read::{
-    ScalarString, UnsupportedKey, ignore_key_silently, ignore_key_with_warning,
+    ScalarString, UnsupportedKeyRule, ignore_key_silently, ignore_key_with_warning,
 };
 
 /// Value of an environment variable, or a reference to a secret.
@@ -107,7 +107,7 @@ blocks! { "camelCase":
 
 const REGISTRY_AUTH: &str = "log in to the registry and deploy with --with-registry-auth";
 
-pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+pub const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
     ignore_key_silently("version", "*"),
     ignore_key_silently("versionInfo", "*"),
     ignore_key_silently("tasksStaged", "*"),

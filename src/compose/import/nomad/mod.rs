@@ -29,7 +29,7 @@ const PRIORITY: i64 = 50;
 struct NomadImporter {
     stack: ImportedStack,
     remarks: ImportWarnings,
-    objects: read::ObjectReader,
+    objects: read::KeyTrackingReader,
 }
 
 /// Converts a Nomad job to a stack.
@@ -170,7 +170,7 @@ impl NomadImporter {
     }
 
     /// Adds a network alias to a service.
-    fn add_alias(&mut self, target: &str, name: &str) {
+    fn add_network_alias(&mut self, target: &str, name: &str) {
         if name.is_empty() || name == target || self.stack.services.contains_key(name) {
             return;
         }

@@ -81,7 +81,7 @@ impl NomadImporter {
         self.stack.services.insert(name.clone(), service);
         for known in known {
             let (alias, _) = vars.interpolate(&known.name, false);
-            self.add_alias(&name, &alias);
+            self.add_network_alias(&name, &alias);
         }
         Ok(Some(name))
     }
@@ -280,14 +280,14 @@ fn health_check_command(vars: &GroupVariables, check: &Check, label: &str) -> Op
                 "" => "http",
                 scheme => scheme,
             };
-            Some(probe::http_check(
+            Some(probe::http_health_check(
                 scheme,
                 vars.resolve_port(label)?,
                 &check.path,
             ))
         }
-        "tcp" => vars.resolve_port(label).map(probe::tcp_check),
-        "script" => Some(probe::exec_check(
+        "tcp" => vars.resolve_port(label).map(probe::tcp_health_check),
+        "script" => Some(probe::exec_health_check(
             std::iter::once(&check.command).chain(&check.args),
         )),
         _ => None,

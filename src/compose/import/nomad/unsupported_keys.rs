@@ -1,11 +1,11 @@
 //! Nomad keys without an equivalent in a stack: which of them can be ignored, and advice for the
 //! others.
 
-use crate::import::read::{UnsupportedKey, ignore_key_silently, ignore_key_with_warning};
+use crate::import::read::{UnsupportedKeyRule, ignore_key_silently, ignore_key_with_warning};
 
 const CONSUL: &str = "services find each other by name on the stack's network";
 
-pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+pub const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
     // Metadata that the cluster generates.
     ignore_key_silently("Job.Name", "*"),
     ignore_key_silently("Job.Region", "*"),

@@ -51,7 +51,7 @@ fn describe_shared_resource(
 }
 
 /// Reports each of `others` that is connected to one of `moving`, which would end up in another swarm.
-pub fn check_unmigrated_services(
+pub fn check_links_to_remaining_services(
     old: &SourceSwarm,
     moving: &[&SourceService],
     others: &[&SourceService],
@@ -79,7 +79,7 @@ pub fn check_unmigrated_services(
         if other.activity == ServiceActivity::Dormant {
             found.warnings.push(format!("{message}; it is not running"));
         } else if writer.is_some() {
-            found.add_refusal(message, &hint);
+            found.add_blocking_error(message, &hint);
         } else {
             found.add_risk(message, &hint);
         }

@@ -11,7 +11,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::pause::PauseRecord;
 use super::{READER, array_at_pointer};
-use crate::import::plan::{DockerObjects, find_object, str_at_pointer};
+use crate::import::plan::{DockerObjects, find_by_pointer, str_at_pointer};
 
 /// The Docker Swarm.
 #[derive(Debug, Clone, Default)]
@@ -204,12 +204,12 @@ impl SourceSwarm {
     }
 
     /// Returns the service as it was listed.
-    pub fn raw_service(&self, service: &SourceService) -> &Value {
-        find_object(&self.objects.services, "/ID", &service.id).unwrap_or(&Value::Null)
+    pub fn service_json(&self, service: &SourceService) -> &Value {
+        find_by_pointer(&self.objects.services, "/ID", &service.id).unwrap_or(&Value::Null)
     }
 
     pub fn node(&self, id: &str) -> &Value {
-        find_object(&self.objects.nodes, "/ID", id).unwrap_or(&Value::Null)
+        find_by_pointer(&self.objects.nodes, "/ID", id).unwrap_or(&Value::Null)
     }
 
     /// Returns the name of a node, or its id if it has left.

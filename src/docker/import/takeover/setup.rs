@@ -37,7 +37,7 @@ pub struct PreflightFindings {
 }
 
 impl PreflightFindings {
-    pub(super) fn add_refusal(&mut self, message: String, hint: impl Into<String>) {
+    pub(super) fn add_blocking_error(&mut self, message: String, hint: impl Into<String>) {
         self.refusals.push(Error::precondition(message).hint(hint));
     }
 
@@ -116,7 +116,7 @@ pub fn check_rollback(old: &SourceSwarm, selected: &[&SourceService]) -> Preflig
     let moving: Vec<&SourceService> = selected.iter().copied().filter(is_paused).collect();
     let others = old.services.iter().filter(is_paused);
     let others: Vec<&SourceService> = others.filter(|s| !contains_service(selected, s)).collect();
-    connected::check_unmigrated_services(old, &moving, &others, &mut found);
+    connected::check_links_to_remaining_services(old, &moving, &others, &mut found);
     found
 }
 
@@ -142,9 +142,9 @@ impl<'a> TakeoverPlan<'a> {
         let others = old.services.iter().filter(is_unfinished);
         let others: Vec<&SourceService> =
             others.filter(|s| !contains_service(&moving, s)).collect();
-        connected::check_unmigrated_services(old, &moving, &others, &mut setup.findings);
+        connected::check_links_to_remaining_services(old, &moving, &others, &mut setup.findings);
         connected::check_standalone_containers(old, &moving, &mut setup.findings);
-        setup.check_managers(new);
+        setup.check_manager_versions(new);
 
         let mut plan = convert_services(old, &moving, &new.names);
         setup.kept_subnets = networks_with_custom_subnets(&plan);
@@ -172,7 +172,7 @@ impl<'a> TakeoverPlan<'a> {
                     );
                     setup.add_step(text, Verb::RemoveService(remove));
                 }
-                Some(_) => setup.findings.add_refusal(
+                Some(_) => setup.findings.add_blocking_error(
                     format!("service {} exists in both swarms", spec.name),
                     format!(
                         "remove the one you do not need; in this swarm: skep service rm {}",
@@ -203,12 +203,12 @@ impl<'a> TakeoverPlan<'a> {
         self.steps.push(SetupStep { text, verb });
     }
 
-    fn check_managers(&mut self, new: &TargetSwarm) {
+    fn check_manager_versions(&mut self, new: &TargetSwarm) {
         for node in new.nodes.iter().filter(|_| new.level < STANDBY_LEVEL) {
             let level = node.manager.as_ref().map(|manager| manager.level);
             if level.is_some_and(|level| level < STANDBY_LEVEL) {
                 let host = node.hostname();
-                self.findings.add_refusal(
+                self.findings.add_blocking_error(
                     format!("manager {host} is down or runs an older version"),
                     "an older manager would start the new tasks too early: upgrade it first",
                 );
@@ -219,11 +219,11 @@ impl<'a> TakeoverPlan<'a> {
     /// Checks that the service is at rest, and that Docker can tell when its containers have ended.
     fn check_source_service(&mut self, old: &SourceSwarm, service: &SourceService) {
         let name = &service.name;
-        let update = str_at_pointer(old.raw_service(service), "/UpdateStatus/State");
+        let update = str_at_pointer(old.service_json(service), "/UpdateStatus/State");
         if service.activity == ServiceActivity::Active
             && matches!(update, "updating" | "rollback_started")
         {
-            self.findings.add_refusal(
+            self.findings.add_blocking_error(
                 format!("service {name} is being updated"),
                 "wait for the update to finish",
             );
@@ -231,7 +231,7 @@ impl<'a> TakeoverPlan<'a> {
         let mut unended = service_tasks(&service.id, &old.tasks).filter(|task| !has_ended(task));
         if old::is_job(&service.spec) {
             if unended.next().is_some() {
-                self.findings.add_refusal(
+                self.findings.add_blocking_error(
                     format!("job {name} is running"),
                     "wait for it to finish, or remove it",
                 );
@@ -246,7 +246,7 @@ impl<'a> TakeoverPlan<'a> {
             .find(|id| !old.node(id).is_null() && !old.is_node_up(id));
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
-            self.findings.add_refusal(
+            self.findings.add_blocking_error(
                 format!(
                     "node {host} is down in the Docker Swarm, and a task of service {name} on it \
                      may still be using {claim}"
@@ -293,7 +293,7 @@ impl<'a> TakeoverPlan<'a> {
             }
         }
         let constraints = placement.constraints.clone();
-        let hosts = self.required_nodes(old, new, service, &constraints);
+        let hosts = self.check_and_list_pinned_nodes(old, new, service, &constraints);
         if !hosts.is_empty() && !is_global {
             let allowed = hosts.iter().map(|node| node.id()).collect();
             placement.constraints.extend(constraints_for_nodes(
@@ -319,7 +319,7 @@ impl<'a> TakeoverPlan<'a> {
     ) {
         let ports = spec.endpoint.iter_mut().flat_map(|e| &mut e.ports);
         let mut ports: Vec<_> = ports.filter(|p| p.mode() == PortMode::Ingress).collect();
-        let assigned = array_at_pointer(old.raw_service(service), "/Endpoint/Ports");
+        let assigned = array_at_pointer(old.service_json(service), "/Endpoint/Ports");
         let mut assigned: Vec<_> = assigned.collect();
         let number = |port: &serde_json::Value, key| u32::try_from(port.get(key)?.as_u64()?).ok();
         // Ports with a number come first, so that no other one gets theirs.
@@ -379,7 +379,7 @@ impl<'a> TakeoverPlan<'a> {
     }
 
     /// Returns the nodes on which the service has to stay, and checks that it can run there.
-    fn required_nodes(
+    fn check_and_list_pinned_nodes(
         &mut self,
         old: &SourceSwarm,
         new: &'a TargetSwarm,
@@ -423,7 +423,7 @@ impl<'a> TakeoverPlan<'a> {
             };
             let name = &service.name;
             let message = format!("service {name} uses {claim} on {host}, which {problem}");
-            self.findings.add_refusal(message, hint);
+            self.findings.add_blocking_error(message, hint);
         }
         hosts
     }

@@ -79,7 +79,11 @@ impl<'a> NamespaceClaims<'a> {
         let owners = claims.bindings.iter().map(|(owner, _)| owner);
         let owners: Vec<VolumeOwner> = owners.chain(claims.stored.keys()).cloned().collect();
         for owner in owners {
-            if !claims.bindings.recorded_sources(&owner).contains_key("") {
+            if !claims
+                .bindings
+                .recorded_volume_sources(&owner)
+                .contains_key("")
+            {
                 let source = owner.legacy_volume_name(space, "");
                 claims.bindings.insert(&owner, "", &source);
             }
@@ -131,7 +135,7 @@ impl<'a> NamespaceClaims<'a> {
         };
         for (folder, source) in &kept.record.volumes {
             let is_owned = || {
-                let mut names = self.volumes.names_for_source(source).into_iter();
+                let mut names = self.volumes.volumes_for_mount_source(source).into_iter();
                 names.any(|name| self.volumes.is_in_namespace(name, self.space))
             };
             if owner.is_possible_volume_name(self.space, folder, source)
@@ -155,9 +159,9 @@ impl<'a> NamespaceClaims<'a> {
     /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
     pub fn volumes_for_claim(&self, claim: &str) -> Vec<String> {
         let owner = VolumeOwner::Claim(claim.to_owned());
-        let effective = self.bindings.effective_sources(&owner).into_values();
+        let effective = self.bindings.effective_volume_sources(&owner).into_values();
         let mut all = Vec::new();
-        for name in effective.chain(self.bindings.recorded_sources(&owner).into_values()) {
+        for name in effective.chain(self.bindings.recorded_volume_sources(&owner).into_values()) {
             if !all.contains(&name) {
                 all.push(name);
             }
@@ -176,8 +180,8 @@ impl<'a> NamespaceClaims<'a> {
         let replicas = self.templates.get(owner).and_then(|own| own.replicas);
         let replicas = u32::try_from(replicas.unwrap_or(0)).unwrap_or(u32::MAX);
         let mut all: BTreeSet<u32> = (0..replicas).collect();
-        for source in self.bindings.recorded_sources(owner).values() {
-            let names = self.volumes.names_for_source(source).into_iter();
+        for source in self.bindings.recorded_volume_sources(owner).values() {
+            let names = self.volumes.volumes_for_mount_source(source).into_iter();
             let names = names.filter(|name| self.volumes.is_active(name));
             all.extend(names.filter_map(|name| claim::volume_ordinal(source, name)));
         }
@@ -221,7 +225,7 @@ impl<'a> NamespaceClaims<'a> {
             Error::invalid("spec.volumeClaimTemplates", why)
                 .hint("rename the template and copy the data, or delete these claims")
         })?;
-        let separate = self.bindings.effective_sources(owner).remove(folder);
+        let separate = self.bindings.effective_volume_sources(owner).remove(folder);
         Ok(match separate.filter(|_| is_separate) {
             Some(source) => (source, String::new()),
             None => (whole, folder.to_owned()),
@@ -236,12 +240,15 @@ impl<'a> NamespaceClaims<'a> {
             matches!(owner, VolumeOwner::Claim(n) if self.bindings.template_for_claim(n).is_some());
         if is_derived
             || stored.is_some_and(|sources| sources.contains_key(""))
-            || self.bindings.recorded_sources(owner).contains_key(folder)
+            || self
+                .bindings
+                .recorded_volume_sources(owner)
+                .contains_key(folder)
         {
             return None;
         }
         let source = owner.legacy_volume_name(self.space, folder);
-        let mut names = self.volumes.names_for_source(&source).into_iter();
+        let mut names = self.volumes.volumes_for_mount_source(&source).into_iter();
         let is_left = names.any(|name| {
             // Earlier versions declared no kind.
             let is_declared = self.volumes.get_record(name).is_some_and(|v| v.declared);

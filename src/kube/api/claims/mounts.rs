@@ -24,7 +24,7 @@ pub(in crate::api) struct ClaimMount {
 }
 
 /// Returns the mounts of claims in a workload's object.
-pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, ClaimMount> {
+pub(in crate::api) fn requested_claim_mounts(object: &Value) -> BTreeMap<MountPoint, ClaimMount> {
     let pod = get_pod_template(object);
     let mut owners: BTreeMap<&str, VolumeOwner> = BTreeMap::new();
     for volume in items_at(pod, "/spec/volumes") {
@@ -66,7 +66,7 @@ fn is_volume_mount(mount: &Mount) -> bool {
 pub(super) fn claim_mounts_by_path<'a>(
     workload: &Workload<'a>,
 ) -> BTreeMap<MountPoint, (ClaimMount, &'a Mount)> {
-    let mut wanted = requested_mounts(&workload.record.object);
+    let mut wanted = requested_claim_mounts(&workload.record.object);
     let mut all = BTreeMap::new();
     let spec = workload.service.spec.as_ref();
     let Some(task) = spec.and_then(|spec| spec.task.as_ref()) else {
@@ -90,7 +90,7 @@ fn claim_mounts_mut<'a>(
     spec: &'a mut ServiceSpec,
     object: &Value,
 ) -> Vec<(MountPoint, ClaimMount, &'a mut Mount)> {
-    let mut wanted = requested_mounts(object);
+    let mut wanted = requested_claim_mounts(object);
     let mut all = Vec::new();
     let Some(task) = &mut spec.task else {
         return all;
@@ -137,7 +137,7 @@ pub(in crate::api) fn keep_current_volumes(
 impl NamespaceClaims<'_> {
     /// Gives the mounts of claims in `spec` their volumes; those that the service `now` has stay. Returns
     /// warnings about pods that do not see what others write.
-    pub fn bind_mounts(
+    pub fn bind_claim_mounts(
         &mut self,
         spec: &mut ServiceSpec,
         object: &Value,
@@ -186,7 +186,7 @@ impl NamespaceClaims<'_> {
                 other.name()
             ));
         }
-        let sources = self.bindings.effective_sources(owner).into_iter();
+        let sources = self.bindings.effective_volume_sources(owner).into_iter();
         let separate = sources.filter(|(own, _)| folder.is_empty() && !own.is_empty());
         all.extend(separate.map(|(folder, volume)| {
             format!(

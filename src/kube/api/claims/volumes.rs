@@ -67,7 +67,7 @@ impl VolumeIndex {
     }
 
     /// Returns the names of the volumes that a mount's source names.
-    pub fn names_for_source(&self, source: &str) -> Vec<&str> {
+    pub fn volumes_for_mount_source(&self, source: &str) -> Vec<&str> {
         let prefix = claim::volume_prefix(source);
         let from = self.0.range(prefix.to_owned()..);
         let near = from.map(|(name, _)| name.as_str());

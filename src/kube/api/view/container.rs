@@ -24,7 +24,7 @@ pub(in crate::api) fn container_reference(
         return Some(task.id().to_owned());
     }
     let is_there = named("/spec/containers") || named("/spec/initContainers");
-    is_there.then(|| companions::format_reference(task.id(), wanted))
+    is_there.then(|| companions::format_container_reference(task.id(), wanted))
 }
 
 /// Statuses of a pod's containers.

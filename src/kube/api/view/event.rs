@@ -9,14 +9,14 @@ use skep_proto::v1::update_status::State as Update;
 use super::super::names;
 use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
-use super::tasks::SlotFailures;
+use super::tasks::LastFailureBySlot;
 use super::{format_time, pod};
 use crate::str_at;
 
 /// Returns the events of a workload and of its pods.
 pub(super) fn list_events(workload: &Workload<'_>, state: &SwarmObjects) -> Vec<Value> {
     let mut events = Vec::from_iter(last_update_event(workload));
-    let failures = SlotFailures::from_tasks(workload.tasks(state));
+    let failures = LastFailureBySlot::from_tasks(workload.tasks(state));
     for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
         let about = json!({
             "apiVersion": "v1",

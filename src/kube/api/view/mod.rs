@@ -24,7 +24,7 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 use skep_proto::human;
 
-use super::history::{Revision, all_revisions};
+use super::history::{Revision, revisions_including_failed};
 use super::state::SwarmObjects;
 use super::workload::Workload;
 use crate::json::object_key;
@@ -123,7 +123,7 @@ pub(super) fn visit_objects(
         |kinds: &[&str], render: fn(&Workload<'_>, &SwarmObjects, &Revision) -> Value| {
             let mut objects = Vec::new();
             for workload in workloads().filter(|workload| kinds.contains(&workload.kind)) {
-                let all = all_revisions(&workload);
+                let all = revisions_including_failed(&workload);
                 objects.extend(all.iter().map(|one| render(&workload, state, one)));
             }
             objects

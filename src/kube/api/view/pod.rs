@@ -12,7 +12,7 @@ use super::super::request::RequestTarget;
 use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::super::{names, template};
-use super::tasks::SlotFailures;
+use super::tasks::LastFailureBySlot;
 use super::workload::JOB;
 use super::{
     DetailLevel, ObjectFilter, claim, container, format_time, owner_references, replicaset, run,
@@ -46,7 +46,7 @@ pub(super) fn visit_pods(
         state,
         detail: wanted.detail,
         templates: BTreeMap::new(),
-        failures: SlotFailures::from_tasks(workload.tasks(state)),
+        failures: LastFailureBySlot::from_tasks(workload.tasks(state)),
     });
     let mut builders: Vec<PodBuilder<'_>> = builders.collect();
     for (index, _, name, task) in pods {
@@ -107,7 +107,7 @@ struct PodBuilder<'a> {
     detail: DetailLevel,
     /// By the version that a task was created from.
     templates: BTreeMap<u64, Value>,
-    failures: SlotFailures<'a>,
+    failures: LastFailureBySlot<'a>,
 }
 
 impl PodBuilder<'_> {
@@ -138,7 +138,7 @@ impl PodBuilder<'_> {
             "Pod" => Value::Null,
             "Deployment" => {
                 let hash = replicaset::template_hash(service, task.template_version);
-                replicaset::add_hash_label(&mut labels, &hash);
+                replicaset::add_template_hash_label(&mut labels, &hash);
                 let name = format!("{}-{hash}", workload.name);
                 let id = format!("{}-{}", service.id(), task.template_version);
                 owner_references("apps/v1", "ReplicaSet", &name, &id)

@@ -22,7 +22,7 @@ pub(super) fn template_hash(service: &Service, template: u64) -> String {
 }
 
 /// Adds the hash to the labels of a template, an object or a selector.
-pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
+pub(super) fn add_template_hash_label(labels: &mut Value, hash: &str) {
     patch::json_merge_patch(labels, &json!({HASH: hash}));
 }
 
@@ -49,11 +49,11 @@ pub(super) fn to_replica_set(
     let number = json!({REVISION: revision.number.to_string()});
     patch::json_merge_patch(&mut annotations, &number);
     let mut labels = value_at(template, "/metadata/labels").clone();
-    add_hash_label(&mut labels, &hash);
+    add_template_hash_label(&mut labels, &hash);
     let mut template = template.clone();
     patch::json_merge_patch(&mut template, &json!({"metadata": {"labels": labels}}));
     let mut selector = value_at(&workload.record.object, "/spec/selector/matchLabels").clone();
-    add_hash_label(&mut selector, &hash);
+    add_template_hash_label(&mut selector, &hash);
     json!({
         "apiVersion": "apps/v1",
         "kind": "ReplicaSet",

@@ -11,7 +11,7 @@ use super::super::history::rolled_back_update_status;
 use super::super::state::SwarmObjects;
 use super::super::workload::{Workload, is_paused};
 use super::status_condition;
-use super::tasks::{SlotFailures, TaskCounts};
+use super::tasks::{LastFailureBySlot, TaskCounts};
 use crate::json::set_field;
 pub(in crate::api) use available::next_pod_available_time;
 pub(super) use available::{count_stable_tasks, count_tasks_in_monitor_period};
@@ -58,7 +58,7 @@ pub(super) fn progressing_condition(
         return progressing(true, "NewReplicaSetAvailable", message);
     }
     let mut message = format!("{updated} of {wanted} tasks are updated, {ready} are ready");
-    if let Some(why) = blocking_reason(workload, state) {
+    if let Some(why) = first_not_running_task_reason(workload, state) {
         message.push_str(&format!("; {why}"));
     } else if updated >= wanted && ready >= wanted {
         message.push_str("; waiting to confirm that they stay ready");
@@ -67,9 +67,9 @@ pub(super) fn progressing_condition(
 }
 
 /// Returns why the first task that should run does not, as `skep explain` tells it.
-fn blocking_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<String> {
+fn first_not_running_task_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<String> {
     let tasks = workload.tasks(state);
-    let failures = SlotFailures::from_tasks(tasks);
+    let failures = LastFailureBySlot::from_tasks(tasks);
     let late = tasks.iter().filter(|task| task.is_live());
     let mut late = late.filter(|task| task.state() != TaskState::Running);
     late.find_map(|task| {
@@ -84,7 +84,7 @@ fn blocking_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<Stri
 
 /// Adds a space to the manifest that `kubectl apply` keeps in an annotation, so that applying the same
 /// manifest again is a write. After a rollback, only a write ends the report of the failure.
-pub(super) fn force_next_apply(object: &mut Value) {
+pub(super) fn alter_last_applied_annotation(object: &mut Value) {
     let pointer = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
     if let Some(Value::String(applied)) = object.pointer_mut(pointer) {
         applied.push(' ');

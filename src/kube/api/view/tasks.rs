@@ -32,9 +32,9 @@ impl TaskCounts {
 }
 
 /// Last failures of a workload's slots.
-pub(super) struct SlotFailures<'a>(HashMap<(u64, &'a str), &'a Task>);
+pub(super) struct LastFailureBySlot<'a>(HashMap<(u64, &'a str), &'a Task>);
 
-impl<'a> SlotFailures<'a> {
+impl<'a> LastFailureBySlot<'a> {
     /// Finds them in one pass over the workload's tasks.
     pub fn from_tasks(tasks: &'a [Task]) -> Self {
         let mut last: HashMap<(u64, &str), &Task> = HashMap::new();

@@ -33,7 +33,7 @@ impl Workload<'_> {
             json_merge_patch(&mut object, &patch);
         }
         if history::rolled_back_update_status(self).is_some() {
-            rollout::force_next_apply(&mut object);
+            rollout::alter_last_applied_annotation(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);
         set_field(&mut object, "status", status::workload_status(self, state));

@@ -37,7 +37,7 @@ async fn lock_claim_bindings() -> Result<MutexGuard<'static, ()>> {
 }
 
 fn claim_owners(workload: &Value) -> BTreeSet<VolumeOwner> {
-    let wanted = mounts::requested_mounts(workload).into_values();
+    let wanted = mounts::requested_claim_mounts(workload).into_values();
     wanted.map(|wanted| wanted.owner).collect()
 }
 
@@ -51,7 +51,7 @@ impl Writer<'_> {
         let owner = VolumeOwner::Claim(name.clone());
         let chosen = claims.bindings.bind_dedicated_volume(&owner, |_| true);
         chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
-        record.volumes = claims.bindings.recorded_sources(&owner);
+        record.volumes = claims.bindings.recorded_volume_sources(&owner);
         if claims.is_terminating(name) {
             self.warnings.push(format!(
                 "claim {name} is pending: pods still use a deleted claim with this name, whose \
@@ -66,7 +66,7 @@ impl Writer<'_> {
 
     /// Gives the mounts of claims in the spec of the workload `object` their volumes. Those that the service
     /// `now` has stay.
-    pub(super) async fn bind_mounts(
+    pub(super) async fn bind_claim_mounts(
         &mut self,
         object: &Value,
         spec: &mut ServiceSpec,
@@ -82,7 +82,8 @@ impl Writer<'_> {
         let _guard = lock_claim_bindings().await?;
         let state = SwarmObjects::read(self.client, CLAIM, space, name).await?;
         let mut claims = NamespaceClaims::from_state(&state, space);
-        self.warnings.extend(claims.bind_mounts(spec, object, now)?);
+        self.warnings
+            .extend(claims.bind_claim_mounts(spec, object, now)?);
         let shrinks =
             |object: &Value| str_at(object, &format!("{RETENTION}/whenScaled")) == "Delete";
         if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
@@ -94,7 +95,7 @@ impl Writer<'_> {
         if !self.is_dry_run {
             for owner in &all {
                 let template = claims::stored_claim_template(space, object, owner);
-                store_bindings(self.client, &claims, owner, template).await?;
+                store_claim_bindings(self.client, &claims, owner, template).await?;
             }
         }
         Ok(())
@@ -111,19 +112,19 @@ impl Writer<'_> {
         let state = SwarmObjects::read(self.client, CLAIM, workload.space, workload.name).await?;
         let claims = NamespaceClaims::from_state(&state, workload.space);
         for owner in &all {
-            store_bindings(self.client, &claims, owner, None).await?;
+            store_claim_bindings(self.client, &claims, owner, None).await?;
         }
         Box::pin(self.remove_service(&workload)).await?;
         if str_at(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
             return Ok(());
         }
         for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
-            for source in claims.bindings.recorded_sources(owner).values() {
-                for name in state.volumes.names_for_source(source) {
+            for source in claims.bindings.recorded_volume_sources(owner).values() {
+                for name in state.volumes.volumes_for_mount_source(source) {
                     self.discard_unshared_volume(&claims, owner, name).await?;
                 }
             }
-            remove_unused_template(self.client, workload.space, owner).await?;
+            remove_unused_claim_template(self.client, workload.space, owner).await?;
         }
         Ok(())
     }
@@ -148,7 +149,7 @@ impl Writer<'_> {
             ));
         }
         match claims.bindings.template_for_claim(name) {
-            Some((template, _)) => remove_unused_template(self.client, space, template).await,
+            Some((template, _)) => remove_unused_claim_template(self.client, space, template).await,
             None => Ok(()),
         }
     }
@@ -158,14 +159,14 @@ impl Writer<'_> {
         let state = SwarmObjects::read(self.client, CLAIM, space, space).await?;
         let claims = NamespaceClaims::from_state(&state, space);
         for (owner, _) in claims.bindings.iter() {
-            store_bindings(self.client, &claims, owner, None).await?;
+            store_claim_bindings(self.client, &claims, owner, None).await?;
         }
         for service in state::list_services(self.client, space).await? {
             Box::pin(self.remove_service(&Workload::from_service(&service))).await?;
         }
         let sources = claims.bindings.iter().flat_map(|(_, own)| own.values());
         let names: BTreeSet<&str> = sources
-            .flat_map(|s| state.volumes.names_for_source(s))
+            .flat_map(|s| state.volumes.volumes_for_mount_source(s))
             .collect();
         for name in names {
             self.schedule_volume_deletion(&claims, name).await?;
@@ -221,13 +222,13 @@ impl Writer<'_> {
 
 /// Stores the volumes of a claim or template, so that they are known without its workloads. `template`
 /// replaces the present one.
-async fn store_bindings(
+async fn store_claim_bindings(
     client: &Client,
     claims: &NamespaceClaims<'_>,
     owner: &VolumeOwner,
     template: Option<Value>,
 ) -> Result<()> {
-    let mut volumes = claims.bindings.recorded_sources(owner);
+    let mut volumes = claims.bindings.recorded_volume_sources(owner);
     let stored = claims.stored.get(owner).copied();
     let VolumeOwner::Claim(name) = owner else {
         let present = || Some(claims.templates.get(owner)?.object.clone());
@@ -267,7 +268,7 @@ async fn store_bindings(
 }
 
 /// Removes a stored template that has neither a StatefulSet nor claims any more.
-async fn remove_unused_template(
+async fn remove_unused_claim_template(
     client: &Client,
     space: &str,
     template: &VolumeOwner,

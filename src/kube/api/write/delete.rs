@@ -15,7 +15,9 @@ use super::super::router::Router;
 use super::super::stored::{self, StoredObject};
 use super::super::{names, quota};
 use super::draft::is_version_outdated;
-use super::{BackingObject, ExistingObject, Writer, find_existing_object, managed_object_error};
+use super::{
+    BackingObject, ExistingObject, Writer, find_existing_object, managed_by_workload_error,
+};
 use crate::failure::StatusError;
 use crate::{str_at, strict};
 
@@ -83,7 +85,7 @@ pub(super) async fn handle_delete(
             uid = "";
             Ok(())
         }
-        _ => return Err(managed_object_error(target)),
+        _ => return Err(managed_by_workload_error(target)),
     };
     deleted.map_err(|error| to_object_api_error(error, target))?;
     let status = json!({

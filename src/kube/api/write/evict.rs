@@ -48,7 +48,7 @@ async fn drain_node(
     target: &RequestTarget,
     is_dry_run: bool,
 ) -> Result<(), StatusError> {
-    let (client, state) = (router.client(), router.read_state(target).await?);
+    let (client, state) = (router.client(), router.read_swarm_objects(target).await?);
     let (_, task) = view::find_pod(&state, target)?;
     if let Some(node) = state.nodes.get(task.node_id.as_str()) {
         match node.availability() {

@@ -199,7 +199,7 @@ fn state_with_object(draft: &ValidatedObject) -> Option<SwarmObjects> {
     workload::validate_workload(draft).ok()?;
     let made = convert_workload(DEFAULT, &draft.record.object, &[]).ok()?;
     let mut spec = made.spec;
-    label_form::set_workload(&mut spec, draft.record.serialize());
+    label_form::set_workload_label(&mut spec, draft.record.serialize());
     state.services.push(Service {
         meta: Some(meta),
         spec: Some(spec),

@@ -155,7 +155,7 @@ async fn find_existing_object(
     target: &RequestTarget,
 ) -> Result<Option<ExistingObject>, StatusError> {
     let RequestTarget { kind, space, name } = target;
-    let state = router.read_state(target).await?;
+    let state = router.read_swarm_objects(target).await?;
     let Some(object) = view::find_object(kind.kind, &state, space, name) else {
         return Ok(None);
     };
@@ -226,7 +226,7 @@ async fn store_object(
             let service = match source {
                 None => None,
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
-                Some(_) => return Err(managed_object_error(target)),
+                Some(_) => return Err(managed_by_workload_error(target)),
             };
             workload::validate_workload(draft)?;
             Box::pin(writer.store_workload(record, service)).await
@@ -246,7 +246,7 @@ async fn store_object(
     stored.map_err(|error| to_object_api_error(error, target))
 }
 
-fn managed_object_error(target: &RequestTarget) -> StatusError {
+fn managed_by_workload_error(target: &RequestTarget) -> StatusError {
     let why = "this object is managed by a workload: change the workload instead";
     target.invalid_field_error("", why)
 }
@@ -259,7 +259,7 @@ async fn object_after_write(
     changed: WriteResult,
 ) -> Result<Value, StatusError> {
     let RequestTarget { kind, space, name } = target;
-    let mut state = router.read_state(target).await?;
+    let mut state = router.read_swarm_objects(target).await?;
     match changed {
         WriteResult::Written => {}
         WriteResult::Service(service) => {

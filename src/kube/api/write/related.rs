@@ -13,7 +13,7 @@ use super::super::claims::{CLAIM, mounts};
 use super::super::convert::{
     ConvertedWorkload, RelatedObjectMatcher, convert_workload, manifest_for_workload,
 };
-use super::super::merge::merge_specs;
+use super::super::merge::three_way_merge_specs;
 use super::super::request::RequestTarget;
 use super::super::stored::{self, ObjectRecord, RELATED_KINDS, StoredObject};
 use super::super::workload::Workload;
@@ -71,7 +71,7 @@ pub(super) fn collect_conversion_warnings(
     let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&str_at(object, "/kind"));
     let related = related.iter().filter(|object| !is_file(object));
     let own = RelatedObjectMatcher::new(workload);
-    let related = related.filter(|object| own.is_affected_by(object));
+    let related = related.filter(|object| own.affects_workload(object));
     let all = std::iter::once(workload).chain(related);
     all.flat_map(|object| made.warnings_for_object(object))
         .collect()
@@ -143,7 +143,7 @@ impl Writer<'_> {
             let mut versions = old.into_iter().chain(new);
             let is_concerned = {
                 let own = RelatedObjectMatcher::new(&own);
-                versions.any(|object| own.is_affected_by(object))
+                versions.any(|object| own.affects_workload(object))
             };
             is_concerned.then_some((service, own))
         });
@@ -152,7 +152,7 @@ impl Writer<'_> {
             return Ok(());
         }
         let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
-        let mut others = stored::related_objects(client, space, &workloads).await?;
+        let mut others = stored::read_objects_for_workloads(client, space, &workloads).await?;
         others.retain(|object| {
             (str_at(object, "/kind"), str_at(object, "/metadata/name")) != (kind, name)
         });
@@ -184,13 +184,14 @@ impl Writer<'_> {
             }
             let mut present = service.spec.clone().unwrap_or_default();
             if !self.is_dry_run
-                && workload::create_dependencies(client, &before, &after, &mut present).await?
+                && workload::ensure_networks_and_files(client, &before, &after, &mut present)
+                    .await?
             {
                 // It follows its files, and so has a new version.
                 service = client.service(service.id()).await?;
             }
             let now = service.spec.clone().unwrap_or_default();
-            let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
+            let mut spec = three_way_merge_specs(&now, &before.spec, &after.spec)?;
             if !self.is_dry_run {
                 workload::migrate_legacy_file_names(&mut spec, &after.spec);
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use skep_client::{Client, build_service_upsert, filter_term};
-use skep_compose::DesiredFile;
+use skep_compose::DesiredSecretOrConfig;
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::grants::{StackOwned, grant_name, stack_from_labels};
 use skep_proto::image::make_tag_explicit;
@@ -19,8 +19,8 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::super::convert::{ConvertedWorkload, convert_workload, manifest_for_workload};
-use super::super::history::History;
-use super::super::merge::merge_specs;
+use super::super::history::RevisionHistory;
+use super::super::merge::three_way_merge_specs;
 use super::super::response::to_object_api_error;
 use super::super::stored::{self, ObjectRecord};
 use super::super::workload::{Workload, get_pod_template, is_paused};
@@ -87,7 +87,7 @@ impl Writer<'_> {
         let object = &record.object;
         let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
         let versions: Vec<&Value> = old.iter().chain([object]).collect();
-        let related = stored::related_objects(client, space, &versions).await?;
+        let related = stored::read_objects_for_workloads(client, space, &versions).await?;
         let after = convert_workload(space, object, &related)?;
         // An object that cannot be converted any more is replaced as a whole.
         let before = old
@@ -104,12 +104,12 @@ impl Writer<'_> {
             None => parent_cron_job(client, space, object).await?,
         };
         let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
-            (Some(now), _) => merge_specs(now, &before.spec, &after.spec)?,
+            (Some(now), _) => three_way_merge_specs(now, &before.spec, &after.spec)?,
             (None, Some(like)) => spec_from_cron_job(client, like, &after).await?,
             (None, None) => after.spec.clone(),
         };
         let previous = now.or(like.as_ref());
-        self.bind_mounts(object, &mut spec, previous).await?;
+        self.bind_claim_mounts(object, &mut spec, previous).await?;
         let mut again = Vec::new();
         if let Some(now) = now {
             keep_autoscaled_replicas(&mut spec, &after, now);
@@ -122,9 +122,9 @@ impl Writer<'_> {
             }
         }
         if let Some(now) = now.filter(|_| KINDS_WITH_REVISIONS.contains(&self.target.kind.kind)) {
-            record.history = History::for_update(now, object);
+            record.history = RevisionHistory::for_update(now, object);
         }
-        label_form::set_workload(&mut spec, record.serialize());
+        label_form::set_workload_label(&mut spec, record.serialize());
         let renamed = containers_with_new_image(&before.spec, &after.spec);
         again.retain(|name| !renamed.contains(name));
         for (names, is_forced) in [(renamed, false), (again, true)] {
@@ -135,7 +135,7 @@ impl Writer<'_> {
         }
         let mut now = now.cloned();
         if !self.is_dry_run
-            && create_dependencies(client, &before, &after, &mut spec).await?
+            && ensure_networks_and_files(client, &before, &after, &mut spec).await?
             && let Some(now) = &mut now
         {
             // The service follows its files, and so has a new version.
@@ -211,7 +211,7 @@ impl Writer<'_> {
         let verb = RemoveService { service };
         client.write(Verb::RemoveService(verb)).await?;
         let object = &manifest_for_workload(workload);
-        let related = stored::related_objects(client, space, &[object]).await;
+        let related = stored::read_objects_for_workloads(client, space, &[object]).await;
         let converted = convert_workload(space, object, &related.unwrap_or_default());
         for file in converted.unwrap_or_default().files {
             let verb = RemoveFile {
@@ -250,10 +250,10 @@ async fn spec_from_cron_job(
 ) -> Result<ServiceSpec> {
     let cron = Workload::from_service(like);
     let object = manifest_for_workload(&cron);
-    let related = stored::related_objects(client, cron.space, &[&object]).await?;
+    let related = stored::read_objects_for_workloads(client, cron.space, &[&object]).await?;
     let before = convert_workload(cron.space, &object, &related)?;
     let spec = like.spec.clone().unwrap_or_default();
-    merge_specs(&spec, &before.spec, &job.spec)
+    three_way_merge_specs(&spec, &before.spec, &job.spec)
 }
 
 /// Keeps the number of replicas that scaling by load has set.
@@ -329,7 +329,7 @@ async fn pin_image(
 /// Creates the networks and files that a workload needs, and points `spec` to the latter.
 ///
 /// Returns whether a file changed, and with it the services that use it.
-pub(super) async fn create_dependencies(
+pub(super) async fn ensure_networks_and_files(
     client: &Arc<Client>,
     before: &ConvertedWorkload,
     after: &ConvertedWorkload,
@@ -406,7 +406,10 @@ pub(super) fn migrate_legacy_file_names(
 }
 
 /// Creates a secret or config, or gives the present one another content. Returns whether it existed.
-async fn upsert_secret_or_config(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
+async fn upsert_secret_or_config(
+    client: &Arc<Client>,
+    file: &DesiredSecretOrConfig,
+) -> Result<bool> {
     let name = &file.spec.name;
     let listed = client
         .list(file.kind, vec![filter_term("name", name)])

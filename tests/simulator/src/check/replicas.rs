@@ -68,7 +68,7 @@ impl ReplicaChecker {
             return;
         };
         let mut info = InfoResponse::default();
-        manager.fill_info(&mut info);
+        manager.fill_swarm_info(&mut info);
         // A manager that is starting or stopping reports none.
         if info.term == 0 {
             return;

@@ -53,7 +53,7 @@ impl Container {
     }
 
     pub fn is_main(&self) -> bool {
-        companions::split_reference(&self.assignment.task_id)
+        companions::split_container_reference(&self.assignment.task_id)
             .1
             .is_empty()
     }

@@ -136,7 +136,7 @@ impl Runtime for Engine {
             return Ok(());
         }
         let spec = container.spec().cloned().unwrap_or_default();
-        container.exit = match companions::split_reference(&assignment.task_id).1 {
+        container.exit = match companions::split_container_reference(&assignment.task_id).1 {
             _ if spec.image == CRASHING_IMAGE => Some((soon, 1)),
             INIT => Some((now(), 0)),
             "" if assignment.job => Some((soon, fails.into())),

@@ -95,12 +95,12 @@ async fn stale_partial_downloads_are_removed_at_runtime() {
     let spool = Spool::open(folder.path().to_owned());
     let (_part, claim) = spool.claim_blob(&used);
     let _writer = claim.unwrap().open().await.unwrap();
-    spool.remove_leftovers(Duration::from_secs(60));
+    spool.remove_stale_partial_blobs(Duration::from_secs(60));
     assert!(
         folder.path().join(left.hex()).exists(),
         "it was left lately"
     );
-    spool.remove_leftovers(Duration::ZERO);
+    spool.remove_stale_partial_blobs(Duration::ZERO);
     assert!(!folder.path().join(left.hex()).exists());
     assert!(folder.path().join(used.hex()).exists());
 }

@@ -210,7 +210,7 @@ impl BridgeNetworks {
     }
 
     /// Notes a running container for DNS relays.
-    fn record_container(
+    fn register_container_for_dns(
         &self,
         seen: &mut EngineInventory,
         container: RunningContainer,
@@ -313,7 +313,7 @@ impl BridgeNetworks {
         }
         let tables = self.networks.tables().borrow().clone();
         match RunningContainer::from_inspected(&found) {
-            Some(container) => self.record_container(seen, container, &tables),
+            Some(container) => self.register_container_for_dns(seen, container, &tables),
             None => seen.remove_container(id),
         }
         let mut stay = Vec::new();
@@ -321,7 +321,8 @@ impl BridgeNetworks {
             if has_allowed_addrs(&tables, &place) {
                 stay.push((network, place));
             } else {
-                self.evict_container(&network, &place).await?;
+                self.disconnect_disallowed_container(&network, &place)
+                    .await?;
             }
         }
         let servers = found.host_config.and_then(|host| host.dns);
@@ -336,7 +337,11 @@ impl BridgeNetworks {
     }
 
     /// Disconnects a container from a network where its address may belong to another container.
-    async fn evict_container(&self, network: &str, place: &AttachedContainer) -> Result<()> {
+    async fn disconnect_disallowed_container(
+        &self,
+        network: &str,
+        place: &AttachedContainer,
+    ) -> Result<()> {
         tracing::warn!(
             container = place.name, addrs = ?place.addrs, network = place.network_id,
             "disconnecting a container from a swarm network: the network is not attachable, or \

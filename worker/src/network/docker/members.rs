@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::engine::all_containers_options;
 use crate::network::docker::attached::RETRY_INTERVAL;
 use crate::network::docker::{BridgeNetworks, LABEL_CLUSTER, TIMEOUT};
-use crate::network::names::relay::{NetworkMember, RelayRegistry};
+use crate::network::names::relay::{DnsRelayRegistry, NetworkMember};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
 
@@ -172,7 +172,7 @@ impl BridgeNetworks {
 }
 
 /// Announces a container once its process exists, which is before that runs the command.
-async fn register_container_once_started(container: String, containers: Arc<RelayRegistry>) {
+async fn register_container_once_started(container: String, containers: Arc<DnsRelayRegistry>) {
     let find = |folder: &&str| {
         let pid = std::fs::read_to_string(format!("{folder}/{container}/init.pid")).ok()?;
         let process = Process {

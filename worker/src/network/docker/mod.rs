@@ -171,7 +171,7 @@ impl BridgeNetworks {
     /// Returns the engine's name for a network, which is created if it is missing. The reason of a
     /// failure is among this host's faults until creation succeeds.
     async fn ensure_network(&self, network: &HostNetwork) -> Result<String> {
-        let created = self.create_if_missing(network).await;
+        let created = self.create_or_recreate_network(network).await;
         let why = match &created {
             Ok(_) => None,
             Err(RuntimeError::Unavailable(_)) => return created,
@@ -181,7 +181,7 @@ impl BridgeNetworks {
         created
     }
 
-    async fn create_if_missing(&self, network: &HostNetwork) -> Result<String> {
+    async fn create_or_recreate_network(&self, network: &HostNetwork) -> Result<String> {
         let _making = self.making.lock().await;
         let bridge = bridge_name(&network.id);
         let all = self.list_engine_networks(HashMap::new()).await?;

@@ -91,9 +91,9 @@ pub struct LoggedPacket {
 /// Subscription to our log group. The netlink socket is held as a `UnixDatagram`: waiting and
 /// reading work the same on any datagram socket.
 #[derive(Debug)]
-pub struct PacketLog(UnixDatagram);
+pub struct NflogSocket(UnixDatagram);
 
-impl PacketLog {
+impl NflogSocket {
     /// Subscribes to logged packets in this thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;

@@ -19,7 +19,7 @@ use skep_proto::v1::{Backends, HeldConnections};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::network::Networks;
-use crate::network::hold::log::PacketLog;
+use crate::network::hold::log::NflogSocket;
 use crate::network::hold::packet::Packet;
 use crate::network::hold::queue::HeldConnectionQueue;
 use crate::network::plan::chains::RESENT_MARK;
@@ -41,7 +41,7 @@ pub async fn run(networks: Arc<Networks>) {
     }
     let mut queue = HeldConnectionQueue::default();
     loop {
-        let held = match PacketLog::open() {
+        let held = match NflogSocket::open() {
             Ok(log) => hold_connections(&networks, &log, &mut queue).await,
             Err(error) => Err(error),
         };
@@ -55,7 +55,7 @@ pub async fn run(networks: Arc<Networks>) {
 
 async fn hold_connections(
     networks: &Networks,
-    log: &PacketLog,
+    log: &NflogSocket,
     queue: &mut HeldConnectionQueue,
 ) -> io::Result<()> {
     let mut report = networks.subscribe_to_report();

@@ -168,7 +168,7 @@ pub mod tests {
     }
 
     /// Whether the checksum of a packet is valid.
-    fn is_right(packet: &[u8]) -> bool {
+    fn has_valid_checksum(packet: &[u8]) -> bool {
         let parsed = Packet::parse(packet).unwrap();
         let segment = &packet[parsed.header..];
         // The sum over a segment with a valid checksum is 0, which is written as 0xffff.
@@ -182,12 +182,12 @@ pub mod tests {
             ("[2001:db8::7]:50000", "[2001:db8::1]:8080"),
         ] {
             let bytes = syn(client, server);
-            assert!(!is_right(&bytes));
+            assert!(!has_valid_checksum(&bytes));
             let packet = Packet::parse(&bytes).unwrap();
             assert_eq!(packet.client, client.parse().unwrap());
             assert_eq!(packet.server, server.parse().unwrap());
             let again = packet.to_retransmission().unwrap();
-            assert!(is_right(&again));
+            assert!(has_valid_checksum(&again));
             assert_eq!(again.len(), bytes.len());
         }
     }
@@ -200,7 +200,7 @@ pub mod tests {
         ] {
             let packet = Packet::parse(&syn(client, server)).unwrap();
             let refusal = packet.to_tcp_reset().unwrap();
-            assert!(is_right(&refusal));
+            assert!(has_valid_checksum(&refusal));
             let back = Packet::parse(&refusal).unwrap();
             assert_eq!((back.client, back.server), (packet.server, packet.client));
             let segment = &refusal[back.header..];

@@ -48,7 +48,7 @@ pub struct ObservedState {
 impl ObservedState {
     /// Reads our rules, routes and devices from the kernel.
     pub async fn read() -> Result<Self, String> {
-        let [questions, questions6] = Family::ALL.map(routes::query_commands);
+        let [questions, questions6] = Family::ALL.map(routes::ip_show_commands);
         let frames = ["-j", "fdb", "show", "dev", TUNNEL];
         let table = async |table: Table| {
             let family = table.family();
@@ -270,28 +270,28 @@ pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
 /// Changes the kernel's state from `old` to `new`. Make-before-break: new routes exist before
 /// connections use them, and old ones until none does.
 pub async fn apply_diff(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    run_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
+    run_ip_and_bridge_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
     run_nft(&old.rules.diff_script(&new.rules)).await?;
-    run_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
+    run_ip_and_bridge_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
 }
 
 /// Applies a change like [`apply_diff`], but recreates our nftables tables atomically, whatever is in
 /// them.
 pub async fn replace_state(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    run_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
+    run_ip_and_bridge_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
     run_program("nft", &["-f", "-"], &new.rules.recreate_script()).await?;
-    run_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
+    run_ip_and_bridge_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
 }
 
 /// Removes all our rules, routes and devices from the kernel.
-pub async fn clear_state() -> Result<(), String> {
+pub async fn remove_rules_routes_and_devices() -> Result<(), String> {
     let found = ObservedState::read().await?;
     run_nft(&(removal_script(Table::Bridge) + &removal_script(Table::Ip))).await?;
     if ipv6::has_ipv6() {
         run_nft(&removal_script(Table::Ip6)).await?;
     }
     let none = routes::RoutingEntries::new();
-    run_batches(routes::commands_to_remove(&found.paths, &none)).await?;
+    run_ip_and_bridge_batches(routes::commands_to_remove(&found.paths, &none)).await?;
     if found.find_link(TUNNEL).is_some() {
         run_program("ip", &["link", "del", "dev", TUNNEL], "").await?;
     }
@@ -310,7 +310,7 @@ pub async fn remove_wireguard() -> Result<(), String> {
     Ok(())
 }
 
-async fn run_batches(lines: CommandBatches) -> Result<(), String> {
+async fn run_ip_and_bridge_batches(lines: CommandBatches) -> Result<(), String> {
     // IPv6 neighbours come first, because IPv4 routes may lead through them.
     run_script("ip", &["-6", "-force", "-batch", "-"], &lines.ip6).await?;
     run_script("ip", &["-4", "-force", "-batch", "-"], &lines.ip).await?;
@@ -337,7 +337,7 @@ pub async fn run_script(program: &str, args: &[&str], script: &str) -> Result<()
 /// Adds the IPv6 proxy neighbour entries of a new bridge.
 pub async fn add_proxy_neighbours(paths: &routes::RoutingEntries) -> Result<(), String> {
     let none = routes::RoutingEntries::new();
-    run_batches(routes::commands_to_add(&none, paths)).await
+    run_ip_and_bridge_batches(routes::commands_to_add(&none, paths)).await
 }
 
 /// Runs a program, and returns its output if it succeeds.

@@ -61,12 +61,12 @@ pub fn register_child_process(process: u32) {
 /// Subscription to kernel notifications. The netlink sockets are held as `UnixDatagram`, because
 /// waiting and reading work the same on any datagram socket.
 #[derive(Debug)]
-pub struct ChangeMonitor {
+pub struct NetlinkChangeMonitor {
     routes: UnixDatagram,
     rules: UnixDatagram,
 }
 
-impl ChangeMonitor {
+impl NetlinkChangeMonitor {
     /// Subscribes to changes in this thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let listen = |protocol, groups| {

@@ -55,7 +55,7 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
     let mut planner = Planner::new("here");
     planner.ipv6 = ipv6::has_ipv6();
     KernelState {
-        rules: planner.full_state(&tables).rules,
+        rules: planner.plan_full_state(&tables).rules,
         ..KernelState::default()
     }
 }

@@ -165,7 +165,7 @@ impl Resolver for NetworkResolver {
     }
 
     async fn resolve_query(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        self.wait_for_client(from).await;
+        self.wait_for_client_registration(from).await;
         match self.build_reply(from, question, is_udp) {
             Reply::Answer(answer) => Some(answer),
             Reply::Forward => self.forward_upstream(from, question, is_udp).await,
@@ -193,7 +193,7 @@ impl NetworkResolver {
 
     /// Waits until the network tables list the client and the kernel has the routes for the answer,
     /// because a container that has just started may take a first NXDOMAIN as final.
-    pub async fn wait_for_client(&self, from: IpAddr) {
+    pub async fn wait_for_client_registration(&self, from: IpAddr) {
         if !self.is_new_client(from) {
             return;
         }

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 
 use self::index::NameIndex;
 pub use self::nameservers::Nameservers;
-use self::relay::RelayRegistry;
+use self::relay::DnsRelayRegistry;
 use self::upstream::UpstreamResolvers;
 use crate::network::Networks;
 use crate::network::tables::Tables;
@@ -68,7 +68,7 @@ async fn serve(
     (tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
     (upstream, nameservers): (UpstreamResolvers, Arc<Nameservers>),
     faults: watch::Sender<ListenerErrors>,
-    containers: Arc<RelayRegistry>,
+    containers: Arc<DnsRelayRegistry>,
     port: u16,
 ) {
     let shared = Arc::new(DnsServerState {

@@ -58,7 +58,7 @@ type RelayCandidate = (Process, Option<NetworkMember>);
 
 /// This host's containers, as the engine reports them.
 #[derive(Debug)]
-pub struct RelayRegistry {
+pub struct DnsRelayRegistry {
     /// Running containers that are not tasks.
     pub standalone: watch::Sender<BTreeMap<Process, NetworkMember>>,
     /// Why containers cannot resolve the swarm's names.
@@ -67,7 +67,7 @@ pub struct RelayRegistry {
     arrivals: Mutex<mpsc::Receiver<RelayCandidate>>,
 }
 
-impl Default for RelayRegistry {
+impl Default for DnsRelayRegistry {
     fn default() -> Self {
         let (arrive, arrivals) = mpsc::channel(ARRIVALS_MAX);
         Self {
@@ -79,7 +79,7 @@ impl Default for RelayRegistry {
     }
 }
 
-impl RelayRegistry {
+impl DnsRelayRegistry {
     /// Reports a container that may need a relay.
     pub fn add_candidate(&self, process: Process, task: Option<NetworkMember>) {
         if let Err(error) = self.arrive.try_send((process, task)) {
@@ -97,7 +97,7 @@ impl RelayRegistry {
 }
 
 /// Runs a relay for each container that needs one, until it is aborted.
-pub(super) async fn serve(shared: Arc<DnsServerState>, containers: Arc<RelayRegistry>) {
+pub(super) async fn serve(shared: Arc<DnsServerState>, containers: Arc<DnsRelayRegistry>) {
     let mut arrivals = containers.arrivals.lock().await;
     let mut standalone = containers.standalone.subscribe();
     standalone.mark_changed();
@@ -132,7 +132,7 @@ struct RelayedContainer {
     process: Process,
     /// Set for a task, whose networks never change.
     task: Option<NetworkMember>,
-    containers: Arc<RelayRegistry>,
+    containers: Arc<DnsRelayRegistry>,
     /// When to stop waiting for its networks.
     known_by: Instant,
 }
@@ -297,7 +297,7 @@ impl Relay {
             return None;
         }
         let resolver = NetworkResolver::new(member.network_id, self.shared.clone());
-        resolver.wait_for_client(member.addr).await;
+        resolver.wait_for_client_registration(member.addr).await;
         let Reply::Answer(answer) = resolver.build_reply(member.addr, question, is_udp) else {
             return None;
         };

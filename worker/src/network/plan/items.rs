@@ -13,7 +13,7 @@ use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Table, short_digest};
 use crate::network::plan::routes::{RoutingEntries, RoutingEntryKey, next_hop};
 use crate::network::plan::service::{
-    balance_published_ports, balance_virtual_addr, group_by_ports, protocol_number,
+    add_published_port_rules, add_vip_balancing_rules, group_by_ports, protocol_number,
     task_published_ports, to_backend_target,
 };
 use crate::network::plan::tunnel_addr::{neighbour_addrs, next_hop_spec, tunnel_mac};
@@ -145,9 +145,9 @@ impl<'a> ServiceOnNetwork<'a> {
                 continue;
             };
             if self.network.ingress {
-                balance_published_ports(&mut wanted.rules, self.group, family, node_id);
+                add_published_port_rules(&mut wanted.rules, self.group, family, node_id);
             } else if let Some(addr) = family.first_addr(&self.group.service.virtual_addrs) {
-                balance_virtual_addr(&mut wanted.rules, self.group, addr, &subnet, node_id);
+                add_vip_balancing_rules(&mut wanted.rules, self.group, addr, &subnet, node_id);
                 self.add_proxy_neighbour(&mut wanted, addr);
             }
         }

@@ -83,7 +83,7 @@ impl KernelState {
         let first = |(target, _): (&str, _)| target.split(" . ").next()?.parse().ok();
         let in_all = |set| {
             let tables = Family::ALL.into_iter().map(Family::table);
-            tables.flat_map(move |table| self.rules.set_elements(table, set))
+            tables.flat_map(move |table| self.rules.elements_in_set(table, set))
         };
         let here = in_all("returning").filter_map(last);
         let published = in_all("targets").filter_map(first);
@@ -99,7 +99,7 @@ pub struct FirewallMarks(BTreeMap<String, u32>);
 impl FirewallMarks {
     /// Restores the firewall marks from the rules found in the kernel.
     pub fn from_ruleset(rules: &Ruleset) -> Self {
-        let found = rules.set_elements(Table::Ip, "peers");
+        let found = rules.elements_in_set(Table::Ip, "peers");
         let marks = found.filter_map(|(mac, mark)| Some((mac.to_owned(), mark.parse().ok()?)));
         Self(marks.collect())
     }
@@ -154,7 +154,7 @@ impl Planner {
     }
 
     /// Returns this host's own address and tunnel settings, from the network tables.
-    pub fn local_host(&self, tables: &Tables) -> LocalHostSettings {
+    pub fn local_host_settings(&self, tables: &Tables) -> LocalHostSettings {
         let port = u16::try_from(tables.data_path_port).unwrap_or(0);
         let mut networks = tables.networks.values();
         let own = tables.peers.get(self.node_id.as_str());
@@ -173,7 +173,7 @@ impl Planner {
         let Some(peer) = tables.peers.get(self.node_id.as_str()) else {
             return faults;
         };
-        let Some(here) = self.local_host(tables).addr else {
+        let Some(here) = self.local_host_settings(tables).addr else {
             faults.push(format!(
                 "this host's advertised address is {}, but multi-host networks need an IP address: \
                  join with --advertise-addr",
@@ -195,7 +195,7 @@ impl Planner {
     }
 
     /// Returns the complete desired kernel state of the host.
-    pub fn full_state(&mut self, tables: &Tables) -> KernelState {
+    pub fn plan_full_state(&mut self, tables: &Tables) -> KernelState {
         self.plan_changes(&Tables::default(), tables).1
     }
 
@@ -204,7 +204,10 @@ impl Planner {
     /// full reconciliation finds those.
     pub fn plan_changes(&mut self, before: &Tables, after: &Tables) -> (KernelState, KernelState) {
         let (mut old, mut new) = (KernelState::default(), KernelState::default());
-        let (was_here, here) = (self.local_host(before), self.local_host(after));
+        let (was_here, here) = (
+            self.local_host_settings(before),
+            self.local_host_settings(after),
+        );
         if before.revision == 0 || was_here != here {
             if before.revision != 0 {
                 old.rules.extend(chains::base_chains(&was_here));
@@ -238,7 +241,7 @@ impl Planner {
                     all.extend(served.plan_service(&self.node_id));
                 }
             }
-            let (left, came) = self.task_changes(was.as_ref(), is.as_ref());
+            let (left, came) = self.plan_task_changes(was.as_ref(), is.as_ref());
             old.extend(left);
             new.extend(came);
         }
@@ -281,7 +284,7 @@ impl Planner {
     }
 
     /// Returns the old and new kernel state for changed tasks; for all if network or ports changed.
-    fn task_changes(
+    fn plan_task_changes(
         &self,
         was: Option<&ServiceOnNetwork<'_>>,
         is: Option<&ServiceOnNetwork<'_>>,

@@ -31,7 +31,7 @@ impl Table {
     }
 
     /// Returns the table's sets and maps with their definitions.
-    fn set_definitions(self) -> impl Iterator<Item = (&'static str, String)> {
+    fn sets_and_maps(self) -> impl Iterator<Item = (&'static str, String)> {
         let sets = match self {
             Self::Bridge => BRIDGE_SETS,
             Self::Ip | Self::Ip6 => IP_SETS,
@@ -146,7 +146,7 @@ impl Ruleset {
     }
 
     /// Returns the keys of an nftables set or map, with their values.
-    pub fn set_elements(
+    pub fn elements_in_set(
         &self,
         table: Table,
         set: &'static str,
@@ -163,7 +163,7 @@ impl Ruleset {
         set: &'static str,
     ) -> impl Iterator<Item = &'a str> {
         let had = before.sets.get(&(table, set));
-        let keys = self.set_elements(table, set).map(|(key, _)| key);
+        let keys = self.elements_in_set(table, set).map(|(key, _)| key);
         keys.filter(move |key| had.is_none_or(|had| !had.contains_key(*key)))
     }
 
@@ -242,7 +242,7 @@ impl Ruleset {
             script.0.push_str(&removal_script(table));
             script.0 += &format!("add table {family} skep\n");
             script.0 += &format!("add chain {family} skep {LAYOUT}\n");
-            for (name, definition) in table.set_definitions() {
+            for (name, definition) in table.sets_and_maps() {
                 let kind = set_or_map_keyword(&definition);
                 script.0 += &format!("add {kind} {family} skep {name} {{ {definition} }}\n");
             }
@@ -262,7 +262,7 @@ impl Ruleset {
                 ("chain", Some(LAYOUT)) => is_current = true,
                 ("chain", Some(name)) => found.add_chain(table, name, Chain::default()),
                 ("set" | "map", Some(name)) => {
-                    let (set, _) = table.set_definitions().find(|(set, _)| *set == name)?;
+                    let (set, _) = table.sets_and_maps().find(|(set, _)| *set == name)?;
                     let elements = object.get("elem").and_then(Value::as_array);
                     for element in elements.into_iter().flatten() {
                         let (key, value) = parse_element(element)?;

@@ -95,13 +95,13 @@ pub fn commands_to_add(has: &RoutingEntries, want: &RoutingEntries) -> CommandBa
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
-    CommandBatches::new(new, Action::Set)
+    CommandBatches::new(new, EntryChange::Set)
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
 pub fn commands_to_remove(has: &RoutingEntries, want: &RoutingEntries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
-    CommandBatches::new(gone, Action::Remove)
+    CommandBatches::new(gone, EntryChange::Remove)
 }
 
 /// Batch commands by program, one per line.
@@ -118,7 +118,7 @@ pub struct CommandBatches {
 impl CommandBatches {
     fn new<'a>(
         entries: impl Iterator<Item = (&'a RoutingEntryKey, &'a String)>,
-        action: Action,
+        action: EntryChange,
     ) -> Self {
         let mut lines = Self::default();
         for (place, value) in entries {
@@ -148,15 +148,15 @@ const KEPT_METRIC: u32 = 4_000_000;
 
 /// Change of a routing entry.
 #[derive(Clone, Copy, PartialEq)]
-enum Action {
+enum EntryChange {
     Set,
     Remove,
 }
 
 /// Returns the `ip` or `bridge` command that sets or removes an entry.
-fn entry_command(action: Action, key: &RoutingEntryKey, value: &str) -> String {
+fn entry_command(action: EntryChange, key: &RoutingEntryKey, value: &str) -> String {
     use RoutingEntryKey as K;
-    let set = action == Action::Set;
+    let set = action == EntryChange::Set;
     // Rules cannot be replaced.
     let (verb, rule_verb) = if set {
         ("replace", "add")
@@ -193,7 +193,7 @@ fn entry_command(action: Action, key: &RoutingEntryKey, value: &str) -> String {
 
 /// Returns the queries for `ip -batch`, or with IPv6 for `ip -6 -batch`; `bridge fdb show dev
 /// skep0` lists the rest.
-pub fn query_commands(family: Family) -> String {
+pub fn ip_show_commands(family: Family) -> String {
     let (first, last) = match family {
         // This query lists the routes and neighbours of both address families.
         Family::V4 => (

@@ -75,7 +75,7 @@ pub fn protocol_number(port: &PortConfig) -> u32 {
 
 /// Load-balances the service's virtual address over its tasks, for clients on its own network.
 /// Some of its ports may lead to another port of the tasks.
-pub fn balance_virtual_addr(
+pub fn add_vip_balancing_rules(
     rules: &mut Ruleset,
     group: &ServiceTasks,
     addr: IpAddr,
@@ -183,7 +183,7 @@ const ALIKE_MIN: usize = 4;
 type BoundPort<'a> = (u32, &'a str);
 
 /// Load-balances the service's published ports over its tasks, on any host.
-pub fn balance_published_ports(
+pub fn add_published_port_rules(
     rules: &mut Ruleset,
     group: &ServiceTasks,
     family: Family,
@@ -219,7 +219,7 @@ pub fn balance_published_ports(
             ports.len()
         };
         for ports in ports.chunks(together) {
-            route_ports(rules, family, (protocol, ports), chain.clone());
+            map_ports_to_chain(rules, family, (protocol, ports), chain.clone());
         }
     }
 }
@@ -283,7 +283,7 @@ fn ports_by_destination<'a>(
 
 /// Sends connections to these published ports to `chain`. It has the name of the first of them,
 /// which no other service has.
-fn route_ports(
+fn map_ports_to_chain(
     rules: &mut Ruleset,
     family: Family,
     (protocol, ports): (u32, &[BoundPort<'_>]),

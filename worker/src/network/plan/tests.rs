@@ -106,14 +106,17 @@ fn change(told_before: NetworkTables, word: NetworkTables) -> (String, String) {
     let mut after = before.clone();
     after.apply_change(word).unwrap();
     let mut planner = planner();
-    planner.full_state(&before);
+    planner.plan_full_state(&before);
     let (old, new) = planner.plan_changes(&before, &after);
     let lines = [
         crate::network::plan::routes::commands_to_add(&old.paths, &new.paths),
         crate::network::plan::routes::commands_to_remove(&old.paths, &new.paths),
     ];
     // The incremental change leads to the same kernel state as a complete plan.
-    let (mut whole, all) = (planner.full_state(&before), planner.full_state(&after));
+    let (mut whole, all) = (
+        planner.plan_full_state(&before),
+        planner.plan_full_state(&after),
+    );
     assert_eq!(whole.count_differences(&all), old.count_differences(&new));
     whole.extend(new.clone());
     assert!(all.task_addrs().is_subset(&whole.task_addrs()));
@@ -129,13 +132,13 @@ fn tasks_of_a_former_node_at_this_hosts_address_get_no_route() {
         (former.node_addr, former.ready) = (HERE.into(), false);
         backends.endpoints.push(former);
     }
-    let with = planner().full_state(&tables(reinstalled));
-    assert_eq!(with, planner().full_state(&tables(network_tables())));
+    let with = planner().plan_full_state(&tables(reinstalled));
+    assert_eq!(with, planner().plan_full_state(&tables(network_tables())));
 }
 
 #[test]
 fn service_routes_to_its_tasks_from_its_own_network() {
-    let all = planner().full_state(&tables(network_tables()));
+    let all = planner().plan_full_state(&tables(network_tables()));
     let script = all.rules.recreate_script();
     for rule in [
         "service_10.0.1.2 ip saddr != 10.0.1.0/24 return",
@@ -165,7 +168,7 @@ fn virtual_ip_port_may_map_to_another_port() {
     let mut told = network_tables();
     told.backends = vec![translated];
     let script = planner()
-        .full_state(&tables(told.clone()))
+        .plan_full_state(&tables(told.clone()))
         .rules
         .recreate_script();
     let at = |rule: &str| {
@@ -181,7 +184,7 @@ fn virtual_ip_port_may_map_to_another_port() {
     told.backends = vec![web()];
     assert!(
         !planner()
-            .full_state(&tables(told))
+            .plan_full_state(&tables(told))
             .rules
             .recreate_script()
             .contains("th dport 80")
@@ -262,7 +265,7 @@ fn connections_are_held_while_scaled_to_zero() {
         }
     }
     let script = planner()
-        .full_state(&tables(idle.clone()))
+        .plan_full_state(&tables(idle.clone()))
         .rules
         .recreate_script();
     for rule in [
@@ -292,7 +295,10 @@ fn service_without_ready_tasks_keeps_vip_but_no_chain() {
     none.endpoints.clear();
     let mut told = network_tables();
     told.backends = vec![none];
-    let script = planner().full_state(&tables(told)).rules.recreate_script();
+    let script = planner()
+        .plan_full_state(&tables(told))
+        .rules
+        .recreate_script();
     assert!(script.contains("virtual { 10.0.1.2 }") && !script.contains("service_"));
 }
 
@@ -306,7 +312,10 @@ fn old_and_new_tasks_may_listen_on_different_ports() {
     }];
     let mut told = network_tables();
     told.backends = vec![both];
-    let script = planner().full_state(&tables(told)).rules.recreate_script();
+    let script = planner()
+        .plan_full_state(&tables(told))
+        .rules
+        .recreate_script();
     assert!(
         script.contains("0 : 10.0.0.5 . 80, 1 : 10.0.0.6 . 81"),
         "{script}"
@@ -324,7 +333,10 @@ fn port_can_be_limited_to_some_addresses() {
     bound.ports = vec![with("192.0.2.7"), with("198.51.100.0/24"), with("eth1")];
     let mut told = network_tables();
     told.backends = vec![bound];
-    let script = planner().full_state(&tables(told)).rules.recreate_script();
+    let script = planner()
+        .plan_full_state(&tables(told))
+        .rules
+        .recreate_script();
     for key in [
         "192.0.2.7 . 6 . 8080 : ",
         "198.51.100.0/24 . 6 . 8080 : ",
@@ -355,7 +367,7 @@ fn a_host_that_came_back_as_another_node_is_still_reached() {
 #[test]
 fn marks_stay_with_their_hosts() {
     let mut planner = planner();
-    let before = planner.full_state(&tables(network_tables()));
+    let before = planner.plan_full_state(&tables(network_tables()));
     let mut more = network_tables();
     more.peers.push(Peer {
         node_id: "a-new-one".into(),
@@ -366,9 +378,9 @@ fn marks_stay_with_their_hosts() {
         marks: FirewallMarks::from_ruleset(&before.rules),
         ..Planner::new("here")
     };
-    let after = restarted.full_state(&tables(more));
+    let after = restarted.plan_full_state(&tables(more));
     let mark = |wanted: &KernelState, mac: &str| {
-        let mut all = wanted.rules.set_elements(Table::Ip, "peers");
+        let mut all = wanted.rules.elements_in_set(Table::Ip, "peers");
         all.find(|(key, _)| *key == mac)
             .map(|(_, mark)| mark.to_owned())
     };
@@ -396,7 +408,7 @@ fn encrypted_traffic_uses_the_tunnel_or_is_dropped() {
         });
         ways.map(|(_, way)| way.clone()).collect()
     };
-    let closed = planner.full_state(&tables);
+    let closed = planner.plan_full_state(&tables);
     assert_eq!(ways(&closed), [""; 0]);
     for subnet in ["10.0.0.0/24", "10.0.1.0/24"] {
         for place in [
@@ -407,7 +419,7 @@ fn encrypted_traffic_uses_the_tunnel_or_is_dropped() {
         }
     }
     planner.seals = true;
-    let open = planner.full_state(&tables);
+    let open = planner.plan_full_state(&tables);
     let ways = ways(&open);
     assert!(
         ways.len() > 3 && ways.iter().all(|way| way.ends_with("dev skep1")),
@@ -469,7 +481,7 @@ fn told_with_ipv6() -> NetworkTables {
 
 #[test]
 fn ipv6_routes_to_the_same_tasks() {
-    let all = planner().full_state(&tables(told_with_ipv6()));
+    let all = planner().plan_full_state(&tables(told_with_ipv6()));
     let script = all.rules.recreate_script();
     for rule in [
         "service_fd00_1__2 ip6 saddr != fd00:1::/64 return",
@@ -515,7 +527,7 @@ fn kernel_without_ipv6_gets_no_ipv6_rules() {
         ipv6: false,
         ..planner()
     };
-    let all = planner.full_state(&tables(network_tables()));
+    let all = planner.plan_full_state(&tables(network_tables()));
     assert!(!all.rules.recreate_script().contains("ip6"));
     let lines = crate::network::plan::routes::commands_to_add(&RoutingEntries::new(), &all.paths);
     assert_eq!(lines.ip6, "");
@@ -536,7 +548,7 @@ fn hosts_can_be_reached_over_ipv6() {
         }
         .into();
     }
-    let all = planner().full_state(&tables(told.clone()));
+    let all = planner().plan_full_state(&tables(told.clone()));
     let mac = tunnel_mac(there.parse().unwrap());
     let path = |place: &RoutingEntryKey| all.paths.get(place).map(String::as_str);
     assert_eq!(path(&RoutingEntryKey::FdbEntry(mac)), Some(there));

@@ -83,7 +83,7 @@ impl Wireguard {
     }
 
     /// Waits until the userspace WireGuard process ends; forever if there is none.
-    pub async fn wait_for_exit(&self) {
+    pub async fn wait_for_userspace_exit(&self) {
         match &self.userspace {
             // The process sends nothing unasked, so its socket becomes readable only at its end.
             Some(userspace) => drop(userspace.readable().await),

@@ -98,7 +98,7 @@ impl Group {
             };
             let view = |phase, exit_code| ContainerDetails {
                 id: name.clone(),
-                task_id: companions::format_reference("t", &name),
+                task_id: companions::format_container_reference("t", &name),
                 phase,
                 exit_code,
                 ..ContainerDetails::default()
@@ -145,7 +145,7 @@ impl Group {
         assert_eq!(machine.next_step(now_ns), NextStep::Run(Operation::Inspect));
         let view = ContainerDetails {
             id: name.into(),
-            task_id: companions::format_reference("t", name),
+            task_id: companions::format_container_reference("t", name),
             phase: ContainerPhase::Exited,
             exit_code,
             ..ContainerDetails::default()

@@ -54,7 +54,7 @@ impl TaskMachine {
     }
 
     /// Returns the final state, message and error of a task that was stopped by its fence.
-    pub(super) fn fenced_outcome(&self) -> (TaskState, &'static str, String) {
+    pub(super) fn fenced_final_status(&self) -> (TaskState, &'static str, String) {
         let after_ns = self.assignment.as_ref().map_or(0, |a| a.fence_after_ns);
         let error = format!(
             "fenced: the node had no response from a leader for {:?} and stopped the task so \

@@ -365,7 +365,7 @@ impl TaskMachine {
         self.forget || self.desired >= TaskState::Shutdown || self.fenced.is_some()
     }
 
-    fn is_removed(&self) -> bool {
+    fn should_remove(&self) -> bool {
         self.forget || self.desired >= TaskState::Remove
     }
 
@@ -402,7 +402,7 @@ impl TaskMachine {
     fn step_with_container(&mut self, view: &ContainerDetails, now_ns: i64) -> NextStep {
         match view.phase {
             ContainerPhase::Exited if self.starts_again && !self.should_stop() => {
-                return self.start(now_ns);
+                return self.start_container_if_allowed(now_ns);
             }
             ContainerPhase::Exited if self.is_terminal() => {}
             ContainerPhase::Exited => self.finish_with_exit_status(view, now_ns),
@@ -414,16 +414,16 @@ impl TaskMachine {
             ContainerPhase::Created => {
                 self.record_container(view);
                 self.advance_state(TaskState::Ready, "prepared", now_ns);
-                return self.start(now_ns);
+                return self.start_container_if_allowed(now_ns);
             }
         }
-        if self.is_removed() {
+        if self.should_remove() {
             return NextStep::Run(Operation::Remove);
         }
         NextStep::Idle
     }
 
-    fn start(&mut self, now_ns: i64) -> NextStep {
+    fn start_container_if_allowed(&mut self, now_ns: i64) -> NextStep {
         if self.is_held || self.needs_leader || self.desired < TaskState::Running {
             return NextStep::Idle;
         }

@@ -241,7 +241,7 @@ proptest! {
         let state = host.machine.status().state();
         let phase = host.container.as_ref().map(|c| c.phase);
         let desired = host.machine.desired;
-        if host.machine.is_removed() {
+        if host.machine.should_remove() {
             prop_assert_eq!(phase, None, "a removed task has a container");
             prop_assert!(state > TaskState::Running);
         } else if state > TaskState::Running || desired >= TaskState::Shutdown {

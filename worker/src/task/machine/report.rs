@@ -29,8 +29,8 @@ impl TaskMachine {
     /// Returns the last log line of a failed container, with the command that shows the others.
     pub(super) fn last_log_line(&self, view: &ContainerDetails) -> Option<String> {
         let assignment = self.assignment.as_ref()?;
-        let (_, companion) = companions::split_reference(&assignment.task_id);
-        let service = companions::format_reference(&assignment.service_name, companion);
+        let (_, companion) = companions::split_container_reference(&assignment.task_id);
+        let service = companions::format_container_reference(&assignment.service_name, companion);
         (!view.last_line.is_empty())
             .then(|| format!("{} (skep service logs {service})", view.last_line))
     }
@@ -64,7 +64,7 @@ impl TaskMachine {
             return;
         }
         let (state, message, error) = match state {
-            TaskState::Shutdown if self.fenced.is_some() => self.fenced_outcome(),
+            TaskState::Shutdown if self.fenced.is_some() => self.fenced_final_status(),
             _ => (state, message, error),
         };
         self.starts_again = false;

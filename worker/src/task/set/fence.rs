@@ -48,7 +48,9 @@ impl<R: Runtime> TaskLoop<R> {
         self.fence.guarded.insert(id.to_owned());
         if self.fence.lease.has_expired(after_ns) {
             // The managers wait for the grace period of the main container.
-            let main = self.entries.get(companions::split_reference(id).0);
+            let main = self
+                .entries
+                .get(companions::split_container_reference(id).0);
             let grace_ns = main.map_or(i64::MAX, |main| main.machine.grace_period_ns());
             if let Some(entry) = self.entries.get_mut(id) {
                 entry.machine.fence(grace_ns, now_ns());
@@ -57,7 +59,7 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     /// Saves the lease, and returns the containers for which it has lapsed.
-    pub(super) fn check_lease(&mut self) -> Vec<String> {
+    pub(super) fn save_lease_and_take_expired(&mut self) -> Vec<String> {
         let lease = self.fence.lease.clone();
         let mut lapsed = Vec::new();
         for id in std::mem::take(&mut self.fence.guarded) {

@@ -14,7 +14,7 @@ impl<R: Runtime> TaskLoop<R> {
     /// Returns the ids of all tasks, without those of their companions.
     pub(super) fn task_ids(&self) -> impl Iterator<Item = &String> {
         let is_task = |id: &&String| {
-            let (task_id, companion) = companions::split_reference(id);
+            let (task_id, companion) = companions::split_container_reference(id);
             // An orphaned container of a companion is removed like a task.
             companion.is_empty() || !self.entries.contains_key(task_id)
         };
@@ -62,7 +62,7 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Steps the state machine of a container, and those of all others of its task.
     pub(super) fn step_task_group(&mut self, id: &str) -> Option<i64> {
-        let (task_id, _) = companions::split_reference(id);
+        let (task_id, _) = companions::split_container_reference(id);
         let others: Vec<String> = self.companion_ids(task_id).cloned().collect();
         if others.is_empty() || !self.entries.contains_key(task_id) {
             return self.step_state_machine(id);
@@ -123,7 +123,7 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Whether an ended container is a companion that may start again with its task.
     pub(super) fn may_restart(&self, id: &str) -> bool {
-        let (task_id, companion) = companions::split_reference(id);
+        let (task_id, companion) = companions::split_container_reference(id);
         let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
         main.is_some_and(|main| !main.machine.has_ended())
     }

@@ -184,7 +184,7 @@ impl<R: Runtime> TaskLoop<R> {
         };
         let mut reconcile = ticks(self.reconcile_interval);
         let (mut lease, mut outage) = (ticks(fence::CHECK_INTERVAL), ticks(outage::CHECK_INTERVAL));
-        let mut wake = self.step_all(&self.all_container_ids());
+        let mut wake = self.step_task_groups(&self.all_container_ids());
         loop {
             let left = to_duration(wake.unwrap_or(0).saturating_sub(now_ns()));
             let touched: Vec<String> = tokio::select! {
@@ -198,7 +198,7 @@ impl<R: Runtime> TaskLoop<R> {
                     self.start_container_listing();
                     Vec::new()
                 }
-                _ = lease.tick(), if self.fence.has_lease_dependents() => self.check_lease(),
+                _ = lease.tick(), if self.fence.has_lease_dependents() => self.save_lease_and_take_expired(),
                 _ = outage.tick(), if self.give_up_at.is_some() => self.enforce_outage_deadlines(),
                 () = tokio::time::sleep(left), if wake.is_some() => {
                     // Steps all state machines, as it is unknown which are due; the others ask for
@@ -207,7 +207,7 @@ impl<R: Runtime> TaskLoop<R> {
                     self.all_container_ids()
                 }
             };
-            wake = earliest_deadline(wake, self.step_all(&touched));
+            wake = earliest_deadline(wake, self.step_task_groups(&touched));
             self.notify_if_all_tasks_removed();
         }
     }
@@ -417,7 +417,7 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     /// Steps these tasks' state machines; returns the earliest time at which one is due again.
-    fn step_all(&mut self, task_ids: &[String]) -> Option<i64> {
+    fn step_task_groups(&mut self, task_ids: &[String]) -> Option<i64> {
         task_ids
             .iter()
             .filter_map(|id| self.step_task_group(id))
@@ -457,7 +457,7 @@ impl<R: Runtime> TaskLoop<R> {
             NextStep::Forget if self.companion_ids(task_id).next().is_some() => None,
             NextStep::Forget => {
                 // The state of a companion is stored with its task's.
-                let is_main = companions::split_reference(task_id).1.is_empty();
+                let is_main = companions::split_container_reference(task_id).1.is_empty();
                 self.entries.remove(task_id);
                 self.board.remove(task_id);
                 self.files.remove_task_files(task_id);
@@ -511,7 +511,7 @@ impl<R: Runtime> TaskLoop<R> {
         let inputs = self.handle.clone();
         let files = self.files.clone();
         let may_fail = machine.is_exit_unexpected();
-        let is_main = companions::split_reference(&task_id).1.is_empty();
+        let is_main = companions::split_container_reference(&task_id).1.is_empty();
         let wants_ports = operation == Operation::Start && machine.has_host_ports();
         let mut ports_held = self.ports_held.subscribe();
         self.operations.spawn(async move {

@@ -48,7 +48,7 @@ impl<R: Runtime> TaskLoop<R> {
         let ids = self.all_container_ids();
         for id in &ids {
             // Companions follow their main container, which sorts before them.
-            let (task_id, companion) = companions::split_reference(id);
+            let (task_id, companion) = companions::split_container_reference(id);
             let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
             let stays = main.is_some_and(|m| m.machine.status().state() <= TaskState::Running);
             let has_lapsed = self.has_lease_expired(id);

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::volumes::attributes::encode_record;
+use crate::volumes::attributes::encode_pax_record;
 
 /// Parts of names and values that mean something to some reader of archives.
 const PARTS: [&[u8]; 16] = [
@@ -178,7 +178,7 @@ fn gnu_tar_reads_the_same_names_and_attributes() {
 fn names_in_an_unescaped_archive_are_unchanged() {
     let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 1).unwrap());
     let mut header = tar::Header::new_ustar();
-    let comment = encode_record(b"comment", br#"{"skep.volume":1,"name":"data"}"#);
+    let comment = encode_pax_record(b"comment", br#"{"skep.volume":1,"name":"data"}"#);
     header.set_entry_type(tar::EntryType::XGlobalHeader);
     header.set_size(comment.len() as u64);
     archive
@@ -202,9 +202,9 @@ fn names_in_an_unescaped_archive_are_unchanged() {
 
 #[test]
 fn pax_record_length_includes_its_own_digits() {
-    assert_eq!(encode_record(b"a", b"b"), b"6 a=b\n");
+    assert_eq!(encode_pax_record(b"a", b"b"), b"6 a=b\n");
     for size in (85..95).chain(985..995) {
-        let record = String::from_utf8(encode_record(b"comment", &vec![b'x'; size])).unwrap();
+        let record = String::from_utf8(encode_pax_record(b"comment", &vec![b'x'; size])).unwrap();
         let length: usize = record.split(' ').next().unwrap().parse().unwrap();
         assert_eq!(length, record.len());
     }

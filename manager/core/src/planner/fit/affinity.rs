@@ -108,7 +108,7 @@ impl Affinities {
     }
 
     /// Returns every rule that applies to tasks of the service, with current task locations.
-    pub fn rules_for(
+    pub fn affinity_rules_for_tasks(
         &self,
         world: &World,
         usage: &ClusterUsage,

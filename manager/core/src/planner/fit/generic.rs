@@ -173,7 +173,7 @@ pub(crate) fn adjust_allocated_resources(
 }
 
 /// Whether a node still has the resources that a task holds, besides those in `taken`.
-pub(crate) fn is_still_available(
+pub(crate) fn node_still_has_resources(
     held: &[GenericResource],
     node: &Node,
     taken: &AllocationsByKind,
@@ -364,9 +364,21 @@ mod tests {
             }]
         };
         let none = AllocationsByKind::new();
-        assert!(is_still_available(&held("GPU", 0, &["a"]), &node, &none));
-        assert!(!is_still_available(&held("GPU", 0, &["b"]), &node, &none));
-        assert!(is_still_available(&held("SSD", 1, &[]), &node, &none));
-        assert!(!is_still_available(&held("SSD", 2, &[]), &node, &none));
+        assert!(node_still_has_resources(
+            &held("GPU", 0, &["a"]),
+            &node,
+            &none
+        ));
+        assert!(!node_still_has_resources(
+            &held("GPU", 0, &["b"]),
+            &node,
+            &none
+        ));
+        assert!(node_still_has_resources(&held("SSD", 1, &[]), &node, &none));
+        assert!(!node_still_has_resources(
+            &held("SSD", 2, &[]),
+            &node,
+            &none
+        ));
     }
 }

@@ -11,8 +11,8 @@ use super::filter::RefusalReason;
 use super::verdict::{RejectionCounts, single_refusal_verdict};
 use crate::planner::home::pinned_node;
 use crate::planner::lookup::{is_down_or_gone, node_name_or};
-use crate::state::service::current_volumes;
-use crate::state::volume::{current_node_id, is_single_copy, unavailable_reason};
+use crate::state::service::volumes_for_new_tasks;
+use crate::state::volume::{current_copy_node_id, is_single_copy, unavailable_reason};
 use crate::state::volume_move::is_frozen_for_move;
 use crate::state::{Nanos, World};
 
@@ -47,10 +47,10 @@ fn node_required_by_volume<'a>(world: &'a World, volume: &'a SwarmVolume) -> Opt
     if !is_single_copy(volume) {
         return None;
     }
-    current_node_id(volume).or_else(|| {
+    current_copy_node_id(volume).or_else(|| {
         let may_write =
             |id: &&str| !is_down_or_gone(world, id) && volume.copy_on_node(id).is_none();
-        let tasks = world.tasks_using_volume(&volume.name);
+        let tasks = world.active_tasks_mounting_volume(&volume.name);
         tasks.map(|task| task.node_id.as_str()).find(may_write)
     })
 }
@@ -134,9 +134,9 @@ pub(crate) fn unplaceable_verdict(reason: String, remedy: String, now: Nanos) ->
 }
 
 /// Whether a global service leaves this node out, because it mounts a volume that is on another one.
-pub(crate) fn excludes_node(world: &World, service: &Service, node: &Node) -> bool {
-    current_volumes(service, 0).any(|(name, _)| {
-        let holder = world.volume(&name).and_then(|v| current_node_id(v));
+pub(crate) fn has_volume_on_other_node(world: &World, service: &Service, node: &Node) -> bool {
+    volumes_for_new_tasks(service, 0).any(|(name, _)| {
+        let holder = world.volume(&name).and_then(|v| current_copy_node_id(v));
         holder.is_some_and(|id| id != node.id())
     })
 }
@@ -146,7 +146,7 @@ pub(crate) fn may_stay_on_drained_node(world: &World, task: &Task) -> bool {
     let stages = || {
         world.volumes_of_task(task).filter_map(|volume| {
             let moving = volume.r#move.as_ref()?;
-            (current_node_id(volume) == Some(&moving.from_node_id)).then_some(moving)
+            (current_copy_node_id(volume) == Some(&moving.from_node_id)).then_some(moving)
         })
     };
     task.slot != 0

@@ -26,12 +26,14 @@ use super::lookup::is_active_node;
 use crate::state::{Nanos, SlotKey, World};
 use affinity::Affinities;
 use filter::{TaskRequirements, meets_placement};
-use locality::excludes_node;
+use locality::has_volume_on_other_node;
 use usage::ClusterUsage;
 
 /// Whether a node should run a task of a global service.
 pub(crate) fn is_eligible_node(world: &World, service: &Service, node: &Node) -> bool {
-    is_active_node(node) && meets_placement(service, node) && !excludes_node(world, service, node)
+    is_active_node(node)
+        && meets_placement(service, node)
+        && !has_volume_on_other_node(world, service, node)
 }
 
 /// Whether a slot should have a task: that of a global service only on an eligible node.

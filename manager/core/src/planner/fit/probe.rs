@@ -64,7 +64,7 @@ impl<'a> SchedulabilityChecker<'a> {
         let version = task.template_version;
         let template = self.templates.entry(version).or_insert_with(|| {
             let mut wants = requirements_with_encryption(world, service, version);
-            wants.rules = affinities.rules_for(world, usage, &wants);
+            wants.rules = affinities.affinity_rules_for_tasks(world, usage, &wants);
             TemplateFitCache {
                 no_address: exhausted_network_verdict(world, &wants, now).map(Arc::new),
                 no_node: why_none_fits(&wants, &NodesWithStaleCopies::new()),

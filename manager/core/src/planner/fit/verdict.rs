@@ -12,7 +12,7 @@ use skep_proto::v1::{Availability, Filter, Node, NodeState, Refusal, Task, Verdi
 use super::filter::{RefusalReason, TaskRequirements, format_resources};
 use super::generic::ResourceShortfall;
 use crate::planner::home::pinned_node;
-use crate::state::volume::current_node_id;
+use crate::state::volume::current_copy_node_id;
 use crate::state::{Nanos, World};
 use crate::text::{count_u64, free_disk_hint, node_display_name, pluralise, restart_engine_hint};
 
@@ -83,7 +83,7 @@ impl RejectionCounts {
             return tally;
         };
         let mut volumes = world.volumes_of_task(task);
-        let remedy = match volumes.find(|volume| current_node_id(volume) == Some(home.id())) {
+        let remedy = match volumes.find(|volume| current_copy_node_id(volume) == Some(home.id())) {
             // The notes on the volume list the options.
             Some(_) if home.state() != NodeState::Ready || home.is_engine_unavailable() => {
                 String::new()

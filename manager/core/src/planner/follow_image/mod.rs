@@ -291,7 +291,7 @@ fn digest_being_rolled_back(service: &Service) -> Option<&str> {
 
 /// Returns what an operator's update keeps of the last image that was tried. One that the service has
 /// left stays away, unless it failed by itself and the tasks now have other settings.
-pub(crate) fn follow_status_after_update(
+pub(crate) fn followed_image_after_update(
     before: &Service,
     after: &Service,
 ) -> Option<FollowedImage> {

@@ -41,7 +41,7 @@ impl Planner {
         if self.start_scheduled_run(draft, service) {
             return;
         }
-        for iteration in job::active_runs(service) {
+        for iteration in job::runs_that_may_have_tasks(service) {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().into());
                 return;

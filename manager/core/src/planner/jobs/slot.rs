@@ -9,7 +9,7 @@ use skep_proto::v1::{RestartCondition, RestartPolicy, Service, Task, TaskState};
 use super::tally::SlotRunState;
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::should_slot_have_task;
-use crate::planner::reap::{is_history, is_task_record_obsolete};
+use crate::planner::reap::{is_history_record, is_task_record_obsolete};
 use crate::planner::restart_policy::{
     self, may_restart, next_restart_history, restart_delay_start,
 };
@@ -57,7 +57,7 @@ impl Planner {
         service: &Arc<Service>,
         key: &SlotKey,
     ) {
-        let active = job::active_runs(service);
+        let active = job::runs_that_may_have_tasks(service);
         for (iteration, tasks) in group_tasks_by_run(draft, key) {
             let goes_on = active.contains(&iteration) && !has_completed_task(&tasks);
             for task in tasks.iter().filter(|t| t.should_run()) {
@@ -166,7 +166,7 @@ impl Planner {
             // Without the record of the completed task, the slot would run again.
             let history = tasks
                 .iter()
-                .filter(|t| is_history(t) && t.state() != TaskState::Complete);
+                .filter(|t| is_history_record(t) && t.state() != TaskState::Complete);
             for task in history.take(excess) {
                 self.delete_task_record(draft, task);
             }

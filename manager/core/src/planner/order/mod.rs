@@ -29,7 +29,7 @@ pub(super) const PENDING: &str = "pending task scheduling";
 const GAVE_UP: &str = "gave up waiting";
 
 /// Whether the task has failed because its dependencies were not met in time.
-pub(super) fn has_timed_out(task: &Task) -> bool {
+pub(super) fn has_dependency_wait_timed_out(task: &Task) -> bool {
     task.status_message() == GAVE_UP
 }
 
@@ -161,7 +161,7 @@ impl DependencyTracker {
 
     /// Returns the waiting tasks of `service_id` that may not have
     /// `message` yet, and whether the message is new.
-    fn tasks_needing_message(
+    fn set_gate_and_take_unnotified(
         &mut self,
         service_id: &str,
         open: bool,
@@ -197,13 +197,13 @@ impl DependencyTracker {
         let task = world.task(task_id).map(|t| &**t);
         let service = world.service(service_id).map(|s| &**s);
         if census.sync_task(service, task_id, task) {
-            self.mark_dependents(service_id);
+            self.mark_dependents_dirty(service_id);
             self.mark_gate_dirty(service_id);
         }
     }
 
     /// Marks the services that depend on the one with this id: on its tasks or, for a job, its runs.
-    pub fn mark_dependents(&mut self, service_id: &str) {
+    pub fn mark_dependents_dirty(&mut self, service_id: &str) {
         let counts = self.census.get(service_id);
         if let Some(waiters) = counts.and_then(|counts| self.waiters.get(&counts.name)) {
             self.dirty.extend(waiters.iter().cloned());
@@ -299,7 +299,7 @@ impl Planner {
             format_waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
-        let (recipients, is_new) = self.order.tasks_needing_message(&id, open, &message);
+        let (recipients, is_new) = self.order.set_gate_and_take_unnotified(&id, open, &message);
         if was_open != open {
             let woken = recipients.iter().map(|id| id.as_str().into());
             self.dirty.tasks.extend(woken);
@@ -320,7 +320,7 @@ impl Planner {
             self.fail_timed_out_tasks(draft, &id, &unmet);
             if self.order.oldest_waiting_task(&id).is_some() {
                 for dependency in &unmet {
-                    self.wake_dependency(draft, &dependency.service, &service);
+                    self.scale_dependency_from_zero(draft, &dependency.service, &service);
                 }
             }
         }
@@ -335,7 +335,7 @@ impl Planner {
     }
 
     /// Updates the start order after a service was created, changed or removed.
-    pub(super) fn update_start_order(&mut self, draft: &mut PlanDraft, service_id: &str) {
+    pub(super) fn sync_service_dependencies(&mut self, draft: &mut PlanDraft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Gate(service_id.into()));
         for id in self.order.handle_service_change(&draft.world, service_id) {

@@ -59,8 +59,8 @@ fn find_imbalanced_pair(
     if let (Some(most), Some(least)) = (fullest_group(&groups), emptiest_group(&groups))
         && most.count >= least.count.saturating_add(2)
     {
-        let from = pick_node(loads, most, level, fullest_group)?;
-        return Some((from, pick_node(loads, least, level, emptiest_group)?));
+        let from = descend_to_node(loads, most, level, fullest_group)?;
+        return Some((from, descend_to_node(loads, least, level, emptiest_group)?));
     }
     groups
         .iter()
@@ -80,7 +80,7 @@ fn emptiest_group(groups: &[LabelGroup]) -> Option<&LabelGroup> {
 }
 
 /// Returns the node of a group that `pick` leads to, level by level.
-fn pick_node(
+fn descend_to_node(
     loads: &[NodeLoad],
     group: &LabelGroup,
     level: usize,
@@ -90,7 +90,7 @@ fn pick_node(
         return Some(*one);
     }
     let inner = group_by_label(loads, &group.members, level + 1);
-    pick_node(loads, pick(&inner)?, level + 1, pick)
+    descend_to_node(loads, pick(&inner)?, level + 1, pick)
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl FlapDamper {
     }
 
     /// Records a change of the number of replicas.
-    pub fn record_change(&mut self, at: Nanos, window_ns: Nanos, has_grown: bool) {
+    pub fn record_replica_change(&mut self, at: Nanos, window_ns: Nanos, has_grown: bool) {
         if self.has_grown == Some(has_grown) {
             return;
         }

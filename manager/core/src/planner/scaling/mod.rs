@@ -125,7 +125,7 @@ impl Scaler {
             }
             let step = current.max(STEP_MIN);
             let replicas = replicas.min(current.saturating_add(step));
-            self.turns.record_change(at, window_ns, true);
+            self.turns.record_replica_change(at, window_ns, true);
             return Some(ScalingDecision { replicas, cause });
         }
         if is_updating(service) || !self.turns.may_scale_down(at, window_ns) {
@@ -136,7 +136,7 @@ impl Scaler {
         if replicas >= current {
             return None;
         }
-        self.turns.record_change(at, window_ns, false);
+        self.turns.record_replica_change(at, window_ns, false);
         Some(ScalingDecision { replicas, cause })
     }
 }

@@ -374,7 +374,7 @@ impl Planner {
             self.observe(applied);
             return;
         };
-        self.sync_task_record(draft, &task.id().into(), Some(&**task));
+        self.sync_task_indexes(draft, &task.id().into(), Some(&**task));
         let slot = SlotKey::for_task(task);
         if slot.slot == 0 || task.job_iteration != 0 {
             self.dirty.slots.insert(slot);

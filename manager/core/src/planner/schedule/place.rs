@@ -53,7 +53,7 @@ impl Planner {
         let withdrawn = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
         let tasks = self.waiting_tasks(draft, group, CHANGES_MAX);
         let looked_at = tasks.len();
-        let mut tasks = self.tasks_with_free_addresses(draft, group, &wants, tasks);
+        let mut tasks = self.filter_by_free_static_addresses(draft, group, &wants, tasks);
         let short = self.release_vips_and_check_shortage(draft, &service, &wants, tasks.len());
         if let Some((enough_for, _)) = &short {
             tasks.truncate(*enough_for);
@@ -358,7 +358,9 @@ impl Planner {
         template: u64,
     ) -> Arc<TaskRequirements> {
         let mut wants = self.cached_requirements(service, template);
-        let rules = self.affinities.rules_for(&draft.world, &self.usage, &wants);
+        let rules = self
+            .affinities
+            .affinity_rules_for_tasks(&draft.world, &self.usage, &wants);
         if !rules.is_empty() {
             Arc::make_mut(&mut wants).rules = rules;
         }

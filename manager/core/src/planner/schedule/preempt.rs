@@ -86,7 +86,7 @@ impl Planner {
         }
         if !wants.chosen.is_empty() {
             let waiting = self.waiting_tasks(draft, group, usize::MAX);
-            let ready = self.tasks_with_free_addresses(draft, group, &wants, waiting);
+            let ready = self.filter_by_free_static_addresses(draft, group, &wants, waiting);
             if ready.is_empty() {
                 return false;
             }

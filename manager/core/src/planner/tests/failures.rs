@@ -7,7 +7,7 @@ use super::update::{counts, force, with_update};
 use crate::planner::Planner;
 use crate::planner::draft::PlanDraft;
 use crate::planner::testing::Lab;
-use crate::planner::update::count_failure;
+use crate::planner::update::record_update_failure;
 use crate::state::Seed;
 
 /// Returns a service whose three tasks were replaced at once, and its new tasks.
@@ -45,7 +45,7 @@ fn the_service_is_written_once_for_all_failures_of_a_decision() {
     let mut draft = PlanDraft::new(&lab.world, lab.now, Seed(1));
     let before = draft.world.version();
     for task in &tasks {
-        count_failure(&mut draft, service, task, None);
+        record_update_failure(&mut draft, service, task, None);
     }
     assert_eq!(draft.world.version(), before);
     Planner::new(&lab.world).store_update_failures(&mut draft);

@@ -205,7 +205,9 @@ fn update_reruns_job_and_removes_previous_run() {
     let done = lab.task("mail", 1);
     lab.report(&done, TaskState::Complete);
     lab.decide();
-    lab.edit_service("mail", |s, now| job::handle_update(s, None, now));
+    lab.edit_service("mail", |s, now| {
+        job::rerun_or_reschedule_on_update(s, None, now)
+    });
     lab.run_workers();
     let live = lab.live_tasks("mail");
     assert_eq!(live.len(), 2);
@@ -328,7 +330,7 @@ fn suspended_schedule_skips_runs_until_resumed() {
             .as_mut()
             .unwrap()
             .suspended = false;
-        job::handle_update(s, before.as_ref(), now);
+        job::rerun_or_reschedule_on_update(s, before.as_ref(), now);
     });
     lab.decide();
     assert_eq!(lab.last.wake_at, Some(lab.now + 10 * SECOND));

@@ -16,20 +16,22 @@ use crate::planner::Planner;
 use crate::planner::draft::{PlanDraft, UpdateFailures};
 use crate::planner::follow_image::{is_auto_update_in_progress, record_rollback};
 use crate::state::service::requires_task_replacement;
-use crate::state::service::sleep::was_woken_for_update;
-use crate::state::update_phase::{active_update_config, is_awaiting_promotion, started_at};
+use crate::state::service::sleep::was_scaled_from_zero_for_update;
+use crate::state::update_phase::{
+    active_update_config, active_update_started_at, is_awaiting_promotion,
+};
 use crate::state::{Nanos, file};
 use crate::text::format_duration;
 
 /// Counts a task that ended by itself against the update that created it. A
 /// failed restart of such a task is the same failure, and not counted again.
-pub(in crate::planner) fn count_failure(
+pub(in crate::planner) fn record_update_failure(
     draft: &mut PlanDraft,
     service: &Service,
     task: &Task,
     ran_since: Option<Nanos>,
 ) {
-    let Some(began) = started_at(service) else {
+    let Some(began) = active_update_started_at(service) else {
         return;
     };
     let made_by_it =
@@ -80,7 +82,8 @@ impl Planner {
         let back = status.state() == State::RollbackStarted;
         // Nobody would resume an automatic update. One that woke its service would keep it awake
         // without a task that works.
-        let cannot_pause = is_auto_update_in_progress(service) || was_woken_for_update(service);
+        let cannot_pause =
+            is_auto_update_in_progress(service) || was_scaled_from_zero_for_update(service);
         let action = match config.failure_action() {
             FailureAction::Pause if !back && cannot_pause => FailureAction::Rollback,
             action => action,
@@ -91,7 +94,7 @@ impl Planner {
         if failures == 0 || action == FailureAction::Continue || ratio <= config.max_failure_ratio {
             return false;
         }
-        let (task, mut why) = last_failure(draft, rollout);
+        let (task, mut why) = last_failed_task_and_reason(draft, rollout);
         let first = match status.first_failure.as_str() {
             "" if !back => why.trim_start_matches(": ").to_owned(),
             first => first.to_owned(),
@@ -175,7 +178,10 @@ impl Planner {
 }
 
 /// Returns the last task that failed, and the reason as the continuation of a sentence.
-pub(super) fn last_failure(draft: &PlanDraft, rollout: &Rollout<'_>) -> (String, String) {
+pub(super) fn last_failed_task_and_reason(
+    draft: &PlanDraft,
+    rollout: &Rollout<'_>,
+) -> (String, String) {
     let late = rollout.late.as_ref();
     if let Some(task) = late.and_then(|key| draft.live_tasks(key).pop()) {
         let limit = format_duration(progress_deadline_ns(&rollout.config).unwrap_or_default());

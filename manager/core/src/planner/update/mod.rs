@@ -26,7 +26,7 @@ use crate::state::update_phase::{is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
 use progress::Rollout;
 
-pub(super) use fail::count_failure;
+pub(super) use fail::record_update_failure;
 
 /// Returns the monitor period, for which a new task is watched after it began to run.
 fn monitor_period_ns(config: &UpdateConfig) -> Nanos {

@@ -3,7 +3,7 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 
-use super::fail::last_failure;
+use super::fail::last_failed_task_and_reason;
 use super::progress::Rollout;
 use crate::planner::draft::PlanDraft;
 use crate::planner::{DecisionReason, Planner};
@@ -24,7 +24,7 @@ impl Planner {
         let failures = rollout.failure_count();
         let mut failed_task = status.failed_task.clone();
         if failures > 0 {
-            let (task, why) = last_failure(draft, rollout);
+            let (task, why) = last_failed_task_and_reason(draft, rollout);
             message.push_str(&format!(
                 " with failures: {failures} of {} tasks, most recently task {task}{why}",
                 status.slots

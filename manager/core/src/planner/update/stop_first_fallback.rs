@@ -11,7 +11,7 @@ use crate::planner::fit::networks::requirements_with_encryption;
 use crate::planner::task_records::is_unschedulable;
 use crate::planner::{Planner, TaskActionCause};
 use crate::state::SlotKey;
-use crate::state::update_phase::started_at;
+use crate::state::update_phase::active_update_started_at;
 
 impl Planner {
     pub(in crate::planner) fn fall_back_to_stop_first(
@@ -20,7 +20,7 @@ impl Planner {
         service: &Service,
         key: &SlotKey,
     ) {
-        if started_at(service).is_none() {
+        if active_update_started_at(service).is_none() {
             return;
         }
         let live = draft.live_tasks(key);

@@ -91,7 +91,7 @@ impl<'a> SlotVolume<'a> {
     }
 
     /// Whether backups are made when they are due, and not only on request.
-    fn is_scheduled(&self, world: &World) -> bool {
+    fn is_backup_schedule_active(&self, world: &World) -> bool {
         let node_id = self.backup_slot().node_id;
         !self.service.is_stopped()
             && last_task_node(world, self.service, self.slot, &node_id).is_some()
@@ -147,7 +147,7 @@ pub fn scheduled_volumes_on_node<'a>(
     let services = world.services();
     services
         .flat_map(move |service| service_volumes(world, service, node))
-        .filter(move |of| of.status.is_requested() || of.is_scheduled(world))
+        .filter(move |of| of.status.is_requested() || of.is_backup_schedule_active(world))
         .filter(move |of| seen.insert(of.deduplication_key()) || of.status.is_requested())
 }
 
@@ -165,7 +165,10 @@ pub(crate) fn resolve_backup_request<'a>(
     let slots: Vec<SlotVolume<'_>> = all_slot_volumes(world)
         .filter(|of| of.volume == name)
         .collect();
-    let Some(first) = slots.iter().min_by_key(|of| !of.is_scheduled(world)) else {
+    let Some(first) = slots
+        .iter()
+        .min_by_key(|of| !of.is_backup_schedule_active(world))
+    else {
         let record = world
             .volume(name)
             .filter(|v| v.kind() == VolumeKind::Single);
@@ -380,7 +383,7 @@ impl Planner {
 }
 
 /// Returns the status of a volume's backups so far.
-fn previous_status<'a>(
+fn previous_backup_status<'a>(
     service: &'a Service,
     settings: &VolumeBackup,
 ) -> Option<&'a VolumeBackupStatus> {
@@ -391,7 +394,7 @@ fn previous_status<'a>(
 }
 
 fn statuses_by_slot<'a>(service: &'a Service, settings: &VolumeBackup) -> StatusBySlot<'a> {
-    let old = previous_status(service, settings);
+    let old = previous_backup_status(service, settings);
     let slots = old.into_iter().flat_map(|old| &old.slots);
     slots
         .map(|slot| ((slot.slot, slot.node_id.as_str()), slot))
@@ -406,7 +409,7 @@ fn plan_backup_status(
     (has_place, is_paused): (bool, bool),
     now: Nanos,
 ) -> VolumeBackupStatus {
-    let before = previous_status(service, settings).and_then(|old| old.settings.as_ref());
+    let before = previous_backup_status(service, settings).and_then(|old| old.settings.as_ref());
     let is_same_time = before.is_some_and(|before| {
         (&before.cron, &before.timezone) == (&settings.cron, &settings.timezone)
     });

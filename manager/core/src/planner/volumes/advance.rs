@@ -22,7 +22,7 @@ use crate::planner::lookup::{is_down_or_gone, node_down_time, node_name_or};
 use crate::state::volume::{has_container_started, has_task_started};
 use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
-use crate::text::{describe_outcome, format_duration};
+use crate::text::{format_duration, format_task_state_and_error};
 
 /// How long a node may be down before a move that has not switched yet is undone.
 const COPY_DOWN_NS_MAX: Nanos = 30 * SECOND_NS;
@@ -142,7 +142,7 @@ impl<'a> MoveStateMachine<'a> {
     }
 
     /// Returns the command that removes all of the move's volumes from a node.
-    fn removal_command(&self, host: &str) -> String {
+    fn volume_rm_command(&self, host: &str) -> String {
         let names = self.moving.state.volumes.iter();
         let copies = names.map(|name| format!("{host}/{name}"));
         format!("skep volume rm {}", copies.collect::<Vec<_>>().join(" "))
@@ -262,7 +262,7 @@ impl<'a> MoveStateMachine<'a> {
 
     fn wait_until_healthy(&mut self) {
         let state = self.moving.state.clone();
-        self.moving.set_reason("", String::new());
+        self.moving.set_error_and_hint("", String::new());
         if is_down_or_gone(self.world, &state.to_node_id) {
             return;
         }
@@ -271,7 +271,7 @@ impl<'a> MoveStateMachine<'a> {
                 || (task.state() == TaskState::Complete && task.job_iteration == 0)
         };
         if let Some(task) = self.tasks_on_target().into_iter().find(has_failed) {
-            let (name, outcome) = (task.short_name(), describe_outcome(task));
+            let (name, outcome) = (task.short_name(), format_task_state_and_error(task));
             return self.begin_rollback(&format!("{name} is {outcome}"));
         }
         let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
@@ -319,7 +319,7 @@ impl<'a> MoveStateMachine<'a> {
             return self
                 .keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
         }
-        self.moving.set_reason(why, String::new());
+        self.moving.set_error_and_hint(why, String::new());
         self.moving.enter_stage(Stage::Returning, self.now);
     }
 
@@ -334,7 +334,7 @@ impl<'a> MoveStateMachine<'a> {
             "the move is waiting for node {to}; to continue with the old copy: skep volume recover \
              --from {from} {first}, or skep node rm {to} if that node is gone for good"
         );
-        self.moving.set_reason(&error, hint);
+        self.moving.set_error_and_hint(&error, hint);
     }
 
     /// Makes the source's copies current again, if it still has them.
@@ -353,7 +353,7 @@ impl<'a> MoveStateMachine<'a> {
         let target = self.world.node(&state.to_node_id);
         let is_ready = target.is_some_and(|n| n.state() == NodeState::Ready);
         let (kept, hint) = if state.started || !is_ready {
-            let removal = self.removal_command(&to);
+            let removal = self.volume_rm_command(&to);
             let hint =
                 format!("node {to} keeps the data written there; to delete that data: {removal}");
             (State::Outdated, hint)
@@ -379,7 +379,7 @@ impl<'a> MoveStateMachine<'a> {
         let hint = format!(
             "to move back with the newest data: {}, then skep volume move {first} {from}; to go \
              back to the old copy: skep volume recover --from {from} {first}",
-            self.removal_command(&from)
+            self.volume_rm_command(&from)
         );
         self.moving.fail(&error, hint, self.now);
     }

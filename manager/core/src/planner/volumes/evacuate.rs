@@ -8,13 +8,13 @@ use skep_proto::v1::{
     Availability, Change, Node, NodeState, SwarmVolume, VolumeMove, volume_move::Stage,
 };
 
-use super::target::{GroupRequirements, MoveBlocker, VolumeGroup};
+use super::target::{MoveBlocker, VolumeGroup, VolumeGroupRequirements};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::filter::{TaskRequirements, meets_placement};
 use crate::state::change::put_change;
-use crate::state::volume::{current_node_id, owning_service};
+use crate::state::volume::{current_copy_node_id, owning_service};
 use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
 
@@ -58,7 +58,7 @@ impl Planner {
         volume: &Arc<SwarmVolume>,
     ) -> Vec<Change> {
         let (world, now) = (&draft.world, draft.now);
-        let source = current_node_id(volume).and_then(|id| world.node(id));
+        let source = current_copy_node_id(volume).and_then(|id| world.node(id));
         let Some(source) = source.filter(|node| must_leave_node(world, volume, node)) else {
             return self.expire_failed_move(volume, now);
         };
@@ -91,7 +91,7 @@ impl Planner {
             });
             let last_resort = last.map_or("", |last| last.to_node_id.as_str());
             let usage = &self.usage;
-            let demand = GroupRequirements { wants, usage };
+            let demand = VolumeGroupRequirements { wants, usage };
             match demand.best_node(world, &group, source.id(), last_resort) {
                 Ok(target) => {
                     let subject = format!("{}.{}", volume.name, world.version());
@@ -140,7 +140,7 @@ impl Planner {
         let Some(last) = last.filter(|last| last.stage() != Stage::Done) else {
             return Vec::new();
         };
-        let is_moot = last.automatic && current_node_id(volume) == Some(&last.from_node_id);
+        let is_moot = last.automatic && current_copy_node_id(volume) == Some(&last.from_node_id);
         let until = last.stage_at_ns.saturating_add(FAILURE_KEPT_NS);
         if last.stage() == Stage::Failed && !is_moot && until > now {
             self.dirty

@@ -7,7 +7,7 @@ use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskSpec, TaskState,
 use crate::planner::Planner;
 use crate::planner::draft::PlanDraft;
 use crate::planner::settings::ignores_volume_locality;
-use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
+use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, tracked_volume_mounts};
 use crate::state::{Nanos, SECOND_NS, World};
 
 /// Time without an answer from a leader after which a node stops a fenced task. Covers an election, or
@@ -30,7 +30,7 @@ pub(super) fn self_fencing_timeout_ns(world: &World, service: &Service, task: &T
     if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
         return 0;
     }
-    let mut mounts = named_volumes(service, service.template_spec(task), task.slot);
+    let mut mounts = tracked_volume_mounts(service, service.template_spec(task), task.slot);
     let writes = mounts.any(|(name, mount)| {
         !mount.read_only && world.volume(&name).is_some_and(|v| has_one_writer(v))
     });
@@ -98,7 +98,7 @@ pub(crate) fn blocking_predecessor<'a>(
 impl Planner {
     /// Returns the time before which a prepared task must not start. If its predecessor's node was
     /// removed, the time is stored with the task, because that record may be deleted before.
-    pub(in crate::planner) fn fenced_start_time(
+    pub(in crate::planner) fn resolve_fencing_deadline(
         &mut self,
         draft: &mut PlanDraft,
         service: &Service,

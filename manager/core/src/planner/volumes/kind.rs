@@ -14,8 +14,10 @@ use skep_proto::volumes::is_shared_storage;
 
 use crate::planner::settings::ignores_volume_locality;
 use crate::state::owner::has_stack_prefix;
-use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
-use crate::state::volume::{current_node_id, has_task_started};
+use crate::state::service::{
+    is_singleton, tracked_volume_mounts, varies_by_slot, volumes_for_new_tasks,
+};
+use crate::state::volume::{current_copy_node_id, has_task_started};
 use crate::state::{SlotKey, World};
 
 /// A service that mounts the volume.
@@ -41,8 +43,8 @@ pub(super) fn volume_users<'a>(
         tasks.map(|t| (t.service_id.as_str(), t)).collect();
     let user = |task: &'a Arc<Task>| {
         let service = world.service(&task.service_id)?;
-        let own = named_volumes(service, service.template_spec(task), task.slot);
-        let mut mounts = current_volumes(service, task.slot).chain(own);
+        let own = tracked_volume_mounts(service, service.template_spec(task), task.slot);
+        let mut mounts = volumes_for_new_tasks(service, task.slot).chain(own);
         let (_, mount) = mounts.find(|(mounted, _)| mounted == name)?;
         Some(VolumeUser {
             service,
@@ -86,17 +88,17 @@ fn is_reported_as_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
         let nodes = world.nodes_reporting_volume(name);
         return nodes.filter_map(|node| says(node.id())).min();
     }
-    match current_node_id(volume) {
+    match current_copy_node_id(volume) {
         Some(id) => says(id),
         None => world
-            .tasks_using_volume(name)
+            .active_tasks_mounting_volume(name)
             .filter_map(|task| says(&task.node_id))
             .max(),
     }
 }
 
 /// Updates the kind of a volume that `users` mount with `tasks`.
-pub(super) fn update_kind(
+pub(super) fn update_volume_kind(
     world: &World,
     volume: &mut SwarmVolume,
     users: &[VolumeUser<'_>],
@@ -130,7 +132,7 @@ pub(super) fn update_kind(
             VolumeKind::PerNode
         }
         Some(kind) => kind,
-        None => default_kind(world, volume, users, tasks),
+        None => infer_volume_kind(world, volume, users, tasks),
     };
     volume.was_per_node = match (kind, declared) {
         (VolumeKind::PerNode, _) => true,
@@ -143,7 +145,7 @@ pub(super) fn update_kind(
     }
 }
 
-fn default_kind(
+fn infer_volume_kind(
     world: &World,
     volume: &mut SwarmVolume,
     users: &[VolumeUser<'_>],

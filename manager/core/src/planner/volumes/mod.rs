@@ -26,12 +26,13 @@ use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
 use crate::state::change::{put_change, remove};
-use crate::state::service::{current_volumes, is_singleton};
+use crate::state::service::{is_singleton, volumes_for_new_tasks};
 use crate::state::volume::is_single_copy;
 use crate::state::{SlotKey, World};
 
 pub(super) use tasks::{
-    has_data_on_node, is_waiting_for_volume_move, prepare_task, stop_reason_from_volumes,
+    has_data_on_node, init_task_volumes_and_fencing, is_waiting_for_volume_move,
+    stop_reason_from_volumes,
 };
 
 /// Number of task records up to which a volume is evaluated after each change of one.
@@ -39,7 +40,7 @@ const TASKS_FOLLOWED_MAX: usize = 64;
 
 /// Whether a change of one task or of one node's report can matter to the volume. It cannot if many
 /// replicas have a copy each, and an evaluation would cost as much as there are replicas.
-fn is_volume_affected(world: &World, name: &str, service_id: &str) -> bool {
+fn should_reevaluate_volume(world: &World, name: &str, service_id: &str) -> bool {
     let has_state = |volume: &SwarmVolume| {
         is_single_copy(volume) || volume.removing || !volume.copies.is_empty()
     };
@@ -61,7 +62,7 @@ impl Planner {
             let follows = |id: &&ServiceId| {
                 let service = draft.world.service(id);
                 service.is_some_and(|s| {
-                    current_volumes(s, 0).any(|(name, _)| relocated.contains(&name))
+                    volumes_for_new_tasks(s, 0).any(|(name, _)| relocated.contains(&name))
                 })
             };
             let affected = self.globals.iter().filter(follows).cloned();
@@ -72,7 +73,7 @@ impl Planner {
             self.queue.retry_volume_bound_tasks(&draft.world, &node_id);
         }
         for (name, service_id) in std::mem::take(&mut self.dirty.touched) {
-            if is_volume_affected(&draft.world, &name, &service_id) {
+            if should_reevaluate_volume(&draft.world, &name, &service_id) {
                 self.dirty.volumes.insert(name);
             }
         }
@@ -100,7 +101,7 @@ impl Planner {
         let Some(volume) = before else {
             return;
         };
-        self.mark_volume_users(draft, &volume);
+        self.mark_volume_users_dirty(draft, &volume);
         let changes = match volume.active_move() {
             Some(moving) => self.advance_move(draft, name, moving),
             None => self.evacuate_volume(draft, &volume),
@@ -115,7 +116,7 @@ impl Planner {
     }
 
     /// Marks the tasks that mount a volume, and their slots.
-    fn mark_volume_users(&mut self, draft: &PlanDraft, volume: &SwarmVolume) {
+    fn mark_volume_users_dirty(&mut self, draft: &PlanDraft, volume: &SwarmVolume) {
         for task in draft.world.tasks_mounting_volume(&volume.name) {
             self.dirty.slots.insert(SlotKey::for_task(task));
             if task.is_live() && !task.is_placed() {
@@ -126,7 +127,7 @@ impl Planner {
     }
 
     /// Marks the volumes of a service that was changed or removed.
-    pub(super) fn mark_volumes_of_service(&mut self, draft: &PlanDraft, service_id: &str) {
+    pub(super) fn mark_service_volumes_dirty(&mut self, draft: &PlanDraft, service_id: &str) {
         let world = &draft.world;
         let owned = world.volumes_of_service(service_id).map(|v| &v.name);
         let mounted = world.tasks_of_service(service_id).flat_map(|t| &t.volumes);
@@ -134,7 +135,7 @@ impl Planner {
     }
 
     /// Marks the volumes that a node has or is about to get, after it was changed or removed.
-    pub(super) fn mark_volumes_of_node(&mut self, draft: &PlanDraft, node_id: &str) {
+    pub(super) fn mark_node_volumes_dirty(&mut self, draft: &PlanDraft, node_id: &str) {
         let world = &draft.world;
         let is_target = |v: &SwarmVolume| v.active_move().is_some_and(|m| m.to_node_id == node_id);
         let incoming = world.volumes_with_pending_work().filter(|v| is_target(v));
@@ -166,7 +167,10 @@ impl Planner {
         self.dirty.mark_task_volumes_dirty(task);
         let world = &draft.world;
         for volume in world.volumes_of_task(task) {
-            let is_first = world.tasks_using_volume(&volume.name).nth(1).is_none();
+            let is_first = world
+                .active_tasks_mounting_volume(&volume.name)
+                .nth(1)
+                .is_none();
             if is_single_copy(volume) && volume.current_copy().is_none() && is_first {
                 for other in world.tasks_mounting_volume(&volume.name) {
                     self.sync_task(draft, &other.id().into());

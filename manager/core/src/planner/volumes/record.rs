@@ -40,7 +40,7 @@ pub(super) fn desired_volume_record(world: &World, name: &str, now: Nanos) -> Op
     if stored.is_none() && users.is_empty() {
         return None;
     }
-    kind::update_kind(world, &mut volume, &users, &tasks);
+    kind::update_volume_kind(world, &mut volume, &users, &tasks);
     update_owner(world, &mut volume, &users, &tasks);
     reassign_copies_to_rejoined_nodes(world, &mut volume);
     apply_node_reports(world, &mut volume, &tasks, now);
@@ -100,7 +100,7 @@ fn update_owner(
 }
 
 /// Whether a node's report is of this very copy.
-fn is_same_copy(copy: &VolumeCopy, name: &str, node: &Node) -> bool {
+fn node_reports_copy(copy: &VolumeCopy, name: &str, node: &Node) -> bool {
     // Machines that were cloned from one image share the id of their engine.
     let is_same_host = !copy.id.starts_with(UNLABELLED_PREFIX) || copy.hostname == node_name(node);
     !copy.id.is_empty() && is_same_host && node.volume(name).is_some_and(|v| v.id == copy.id)
@@ -115,7 +115,7 @@ fn reassign_copies_to_rejoined_nodes(world: &World, volume: &mut SwarmVolume) {
         let rejoined = world.nodes_reporting_volume(&volume.name).find(|node| {
             node.state() == NodeState::Ready
                 && volume.copy_on_node(node.id()).is_none()
-                && is_same_copy(&copy, &volume.name, node)
+                && node_reports_copy(&copy, &volume.name, node)
         });
         if let Some(node) = rejoined {
             volume.copies.retain(|other| other.node_id != copy.node_id);
@@ -231,7 +231,7 @@ fn mark_outdated_copies(world: &World, volume: &mut SwarmVolume) {
         .is_some_and(|n| n.state() == NodeState::Ready);
     for node in world.nodes_reporting_volume(&name) {
         // The holder itself may have joined again, before its old node is known to be down.
-        let may_be_holder = is_same_copy(&current, &name, node)
+        let may_be_holder = node_reports_copy(&current, &name, node)
             && (!holder_is_ready || current.hostname == node_name(node));
         if node.state() == NodeState::Ready
             && !may_be_holder
@@ -247,7 +247,7 @@ fn mark_outdated_copies(world: &World, volume: &mut SwarmVolume) {
 fn discard_copies_if_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
     let name = volume.name.clone();
     let uses = |task: &Arc<Task>| task.is_live() || !is_down_or_gone(world, &task.node_id);
-    if volume.active_move().is_some() || world.tasks_using_volume(&name).any(uses) {
+    if volume.active_move().is_some() || world.active_tasks_mounting_volume(&name).any(uses) {
         return;
     }
     let recorded: Vec<String> = volume.copies.drain(..).map(|copy| copy.node_id).collect();

@@ -13,8 +13,8 @@ use crate::planner::fit::filter::{RefusalReason, TaskRequirements};
 use crate::planner::fit::networks::requirements_with_encryption;
 use crate::planner::fit::usage::ClusterUsage;
 use crate::planner::lookup::is_down_or_gone;
-use crate::state::service::{current_volumes, varies_by_slot};
-use crate::state::volume::{current_node_id, owning_service, unavailable_reason};
+use crate::state::service::{varies_by_slot, volumes_for_new_tasks};
+use crate::state::volume::{current_copy_node_id, owning_service, unavailable_reason};
 use crate::state::{Nanos, World};
 use crate::text::node_display_name;
 
@@ -47,7 +47,7 @@ pub(crate) enum MoveBlocker {
 pub(crate) type BestRejectedCandidate = Option<(String, MoveBlocker)>;
 
 /// Requirements of a group's services, and what is in use on each node.
-pub(crate) struct GroupRequirements<'a> {
+pub(crate) struct VolumeGroupRequirements<'a> {
     pub wants: Vec<TaskRequirements>,
     pub usage: &'a ClusterUsage,
 }
@@ -58,8 +58,8 @@ impl VolumeGroup {
         let mut group = Self::default();
         let mut open = vec![first.clone()];
         while let Some(volume) = open.pop() {
-            if current_node_id(&volume) != current_node_id(first) {
-                let node = current_node_id(&volume);
+            if current_copy_node_id(&volume) != current_copy_node_id(first) {
+                let node = current_copy_node_id(&volume);
                 group.elsewhere.extend(node.map(str::to_owned));
                 continue;
             }
@@ -78,13 +78,15 @@ impl VolumeGroup {
                 }
             }
             if let Some(service) = owning_service(world, &volume) {
-                beside.extend(current_volumes(service, volume.slot.max(1)).filter_map(
-                    |(name, mount)| {
-                        // A volume that all slots mount does not belong with those of the first one.
-                        let is_own = varies_by_slot(&mount.source);
-                        (volume.slot != 0 || !is_own || service.replicas() <= 1).then_some(name)
-                    },
-                ));
+                beside.extend(
+                    volumes_for_new_tasks(service, volume.slot.max(1)).filter_map(
+                        |(name, mount)| {
+                            // A volume that all slots mount does not belong with those of the first one.
+                            let is_own = varies_by_slot(&mount.source);
+                            (volume.slot != 0 || !is_own || service.replicas() <= 1).then_some(name)
+                        },
+                    ),
+                );
                 group.add_service(Some(service));
             }
             open.extend(beside.iter().filter_map(|name| world.volume(name)).cloned());
@@ -101,7 +103,7 @@ impl VolumeGroup {
             other.name != volume.name && unavailable_reason(world, other).is_none()
         });
         let beside: Vec<String> = intact
-            .filter_map(|other| current_node_id(other).map(str::to_owned))
+            .filter_map(|other| current_copy_node_id(other).map(str::to_owned))
             .collect();
         group.elsewhere.extend(beside);
         group.elsewhere.retain(|id| !is_down_or_gone(world, id));
@@ -167,16 +169,16 @@ impl VolumeGroup {
         &self,
         world: &World,
         now: Nanos,
-        with: impl FnOnce(GroupRequirements<'_>) -> T,
+        with: impl FnOnce(VolumeGroupRequirements<'_>) -> T,
     ) -> T {
         let (usage, affinities) = collect_usage(world, now);
         let wants = self.requirements(|service| {
             let mut wants = requirements_with_encryption(world, service, service.template_version);
-            wants.rules = affinities.rules_for(world, &usage, &wants);
+            wants.rules = affinities.affinity_rules_for_tasks(world, &usage, &wants);
             wants
         });
         let usage = &usage;
-        with(GroupRequirements { wants, usage })
+        with(VolumeGroupRequirements { wants, usage })
     }
 
     /// Returns why the node cannot take the group; `None` if it can.
@@ -194,7 +196,7 @@ impl VolumeGroup {
     }
 }
 
-impl GroupRequirements<'_> {
+impl VolumeGroupRequirements<'_> {
     fn find_blocker(&self, group: &VolumeGroup, node: &Node) -> Option<MoveBlocker> {
         use MoveBlocker::{Busy, Unsuitable};
         if node.availability() != Availability::Active {

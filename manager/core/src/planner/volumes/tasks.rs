@@ -12,24 +12,24 @@ use skep_proto::v1::{
 
 use super::fence::{blocking_predecessor, self_fencing_timeout_ns};
 use crate::planner::draft::PlanDraft;
-use crate::planner::fit::locality::excludes_node;
+use crate::planner::fit::locality::has_volume_on_other_node;
 use crate::planner::task_records::{NewTask, occupies_slot};
 use crate::planner::template_choice::template_for_restart;
 use crate::planner::{Planner, TaskActionCause, hold};
-use crate::state::service::named_volumes;
-use crate::state::volume::current_node_id;
+use crate::state::service::tracked_volume_mounts;
+use crate::state::volume::current_copy_node_id;
 use crate::state::volume_move::is_frozen_for_move;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the sorted names of the volumes that a task mounts.
 fn mounted_volume_names(service: &Service, task: &Task) -> Vec<String> {
     let spec = service.template_spec(task);
-    let names = named_volumes(service, spec, task.slot).map(|(name, _)| name);
+    let names = tracked_volume_mounts(service, spec, task.slot).map(|(name, _)| name);
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Completes a new task: its volumes, and its wait for a predecessor that may still write to them.
-pub(in crate::planner) fn prepare_task(
+pub(in crate::planner) fn init_task_volumes_and_fencing(
     world: &World,
     service: &Service,
     task: &mut Task,
@@ -51,7 +51,7 @@ fn local_volumes<'a>(
     task: &'a Task,
 ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
     let volumes = world.volumes_of_task(task);
-    volumes.filter(|volume| current_node_id(volume) == Some(&task.node_id))
+    volumes.filter(|volume| current_copy_node_id(volume) == Some(&task.node_id))
 }
 
 /// Whether the task's node has the only copy of one of its volumes.
@@ -76,7 +76,8 @@ pub(in crate::planner) fn stop_reason_from_volumes(
     let has_left = || {
         let (service, node) = (world.service(&task.service_id)?, world.node(&task.node_id)?);
         let applies = !task.is_placed() || (task.slot == 0 && !service.is_job());
-        (applies && excludes_node(world, service, node)).then_some(TaskActionCause::NodeUnfit)
+        (applies && has_volume_on_other_node(world, service, node))
+            .then_some(TaskActionCause::NodeUnfit)
     };
     if let Some(because) = has_left() {
         return Some(because);
@@ -85,7 +86,7 @@ pub(in crate::planner) fn stop_reason_from_volumes(
         return None;
     }
     world.volumes_of_task(task).find_map(|volume| {
-        let is_elsewhere = current_node_id(volume).is_some_and(|id| id != task.node_id);
+        let is_elsewhere = current_copy_node_id(volume).is_some_and(|id| id != task.node_id);
         let is_stale = volume
             .copy_on_node(&task.node_id)
             .is_some_and(|c| c.state() != State::Current);

@@ -547,7 +547,7 @@ fn an_upgrade_adopts_volumes_and_replaces_no_task() {
     assert_eq!(
         (
             lab.world.volumes().count(),
-            lab.world.level_needed_for_volumes()
+            lab.world.schema_level_needed_for_volumes()
         ),
         (0, Some(3))
     );

@@ -21,7 +21,7 @@ fn daily() -> BackupSchedule {
 fn with(cluster: &mut Cluster, schedule: Option<BackupSchedule>, now: Nanos) {
     let spec = cluster.spec.get_or_insert_default();
     let before = std::mem::replace(&mut spec.backup, schedule);
-    reschedule(cluster, before.as_ref(), now);
+    reschedule_backup(cluster, before.as_ref(), now);
 }
 
 fn cluster_with(schedule: BackupSchedule) -> Cluster {
@@ -129,10 +129,10 @@ fn late_outcome_does_not_change_the_schedule() {
 fn clock_correction_keeps_schedule_and_overdue_backup() {
     let mut cluster = cluster_with(daily());
     // The clock was 2 hours ahead: it is the evening before.
-    shift_schedule(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
+    adjust_schedule_for_clock_step(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
     assert_eq!(next_backup_at(&cluster), Some(DAY + 3 * HOUR));
     let mut owed = cluster_with(daily());
-    shift_schedule(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
+    adjust_schedule_for_clock_step(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
     assert_eq!(next_backup_at(&owed), Some(DAY + HOUR));
 }
 

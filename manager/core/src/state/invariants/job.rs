@@ -26,7 +26,7 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         if runs > job::RUNS_MAX {
             wrong.push(format!("job {} has {runs} recorded runs", service.name()));
         }
-        let active = job::active_runs(service);
+        let active = job::runs_that_may_have_tasks(service);
         let kept = |t: &&std::sync::Arc<skep_proto::v1::Task>| t.desired() != TaskState::Remove;
         let done: BTreeSet<(SlotKey, u64)> = tasks()
             .filter(kept)

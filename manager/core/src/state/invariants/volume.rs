@@ -21,7 +21,7 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
             wrong.push(format!("volume {name} has {count} current copies"));
         }
         let stage = volume.active_move().map(|moving| moving.stage());
-        for task in world.tasks_using_volume(name) {
+        for task in world.active_tasks_mounting_volume(name) {
             let id = task.id();
             let is_here = current.iter().any(|copy| copy.node_id == task.node_id);
             if stage == Some(Stage::Finishing) && is_here {

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 };
 
 use super::*;
-use crate::level::{downgrade_changes, required_level};
+use crate::level::{downgrade_changes, newest_unsupported_field};
 use crate::read::{self, LiveManagerStatus};
 use crate::state::file;
 use crate::testing::{Swarm, container, create, spec};
@@ -62,7 +62,7 @@ fn update_config(swarm: &Swarm, spec: FileSpec) -> Verb {
 
 fn workload_spec(workload: &str) -> ServiceSpec {
     let mut spec = spec("web");
-    label_form::set_workload(&mut spec, workload.to_owned());
+    label_form::set_workload_label(&mut spec, workload.to_owned());
     spec
 }
 
@@ -155,7 +155,7 @@ fn writes_need_no_new_level_and_their_log_entries_lose_nothing_at_level_2() {
             verb: Some(verb.clone()),
             ..WriteRequest::default()
         };
-        assert_eq!(required_level(&request, 2), None);
+        assert_eq!(newest_unsupported_field(&request, 2), None);
         let (changes, is_whole) = downgrade_changes(swarm.execute(verb).unwrap().changes, 2);
         assert!(is_whole);
         let entry = format!("{changes:?}");

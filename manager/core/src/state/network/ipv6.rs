@@ -52,7 +52,7 @@ fn assignable_range(subnet: &Subnet) -> Option<Ipv6Net> {
 
 /// Returns the first free subnet of the swarm's own site prefix. Other swarms have other
 /// prefixes, so that networks of two swarms can be joined one day.
-pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
+pub(super) fn next_free_ipv6_subnet(world: &World) -> Result<Subnet> {
     let site = site_prefix(world.cluster().map_or("", |cluster| cluster.id()));
     let networks = world.networks().flat_map(|network| &network.subnets);
     let taken = networks.filter_map(|subnet| subnet.subnet.parse::<Ipv6Net>().ok());
@@ -63,7 +63,7 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
     });
     let taken: BTreeSet<u16> = taken
         .chain(hosts)
-        .flat_map(|net| overlapping_subnets(&site, &net))
+        .flat_map(|net| overlapping_subnet_ids(&site, &net))
         .collect();
     let Some(part) = (0..=u16::MAX).find(|part| !taken.contains(part)) else {
         let message =
@@ -89,7 +89,7 @@ fn site_prefix(cluster_id: &str) -> Ipv6Net {
 }
 
 /// Returns the numbers of the site's subnets that overlap with `net`.
-fn overlapping_subnets(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u16> + use<> {
+fn overlapping_subnet_ids(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u16> + use<> {
     let meet = site.contains(net) || net.contains(site);
     let first = net.network().max(site.network()).segments()[3];
     let last = net.broadcast().min(site.broadcast()).segments()[3];

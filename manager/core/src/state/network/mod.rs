@@ -164,7 +164,7 @@ pub fn allocate_subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>
             ipv6::check_subnet_size(&format!("{field}.subnet"), &subnet, &ipv4)?;
             subnet
         }
-        None => ipv6::free_subnet(world)?,
+        None => ipv6::next_free_ipv6_subnet(world)?,
     };
     Ok(vec![ipv4, ipv6])
 }

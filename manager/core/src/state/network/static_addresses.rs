@@ -30,7 +30,7 @@ pub(in crate::state) fn reserved_addresses(service: &Service) -> BTreeSet<u32> {
 
 /// Fails if a network of the spec cannot assign one of its static addresses,
 /// or if something else has one. `id` is the service's; empty for a new one.
-pub fn check_available(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
+pub fn check_static_addresses_available(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
     let attachments = spec.task.iter().flat_map(|task| &task.networks);
     for (i, attachment) in attachments.enumerate() {
         let Some(network) = world.network(&attachment.network) else {

@@ -33,7 +33,7 @@ pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet
     };
     let at = format!("{field}.subnet");
     let net = parse(&at, &wanted.subnet)?;
-    check_usable(&at, net)?;
+    check_subnet_size_and_range(&at, net)?;
     let family = if is_ipv6 { "IPv6" } else { "IPv4" };
     let inside = |field: String, text: &str| -> Result<IpAddr> {
         let addr = text.parse::<IpAddr>().ok();
@@ -80,7 +80,7 @@ pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet
 }
 
 /// Fails if the subnet is too large, too small, or a special-purpose range.
-fn check_usable(field: &str, net: IpNet) -> Result<()> {
+fn check_subnet_size_and_range(field: &str, net: IpNet) -> Result<()> {
     let (min, max, is_special, hint) = match net.network() {
         IpAddr::V4(first) => (
             BITS_MIN,

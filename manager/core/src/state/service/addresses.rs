@@ -39,7 +39,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         if !attachment.virtual_addr.is_empty() {
             let field = format!("{at}.virtual_addr");
             all.push(addr(field, &attachment.virtual_addr)?);
-            validate_virtual_addr(&at, spec)?;
+            validate_static_vip_allowed(&at, spec)?;
         }
         for (j, text) in attachment.addrs.iter().enumerate() {
             all.push(addr(format!("{at}.addrs[{j}]"), text)?);
@@ -56,7 +56,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn validate_virtual_addr(at: &str, spec: &ServiceSpec) -> Result<()> {
+fn validate_static_vip_allowed(at: &str, spec: &ServiceSpec) -> Result<()> {
     let mode = spec.endpoint.as_ref().map(|endpoint| endpoint.mode());
     if mode != Some(EndpointMode::Dnsrr) {
         return Ok(());

@@ -12,7 +12,7 @@ use skep_proto::v1::{
 };
 
 use super::addresses;
-use super::endpoint::task_port_settings;
+use super::endpoint::host_ports_and_uses_ingress;
 use super::security::is_cdi_name;
 use super::{STOP_GRACE_PERIOD_NS_DEFAULT, depend, files, job, volume_backup};
 use crate::state::check;
@@ -52,7 +52,7 @@ pub fn canonical_service_spec(spec: &ServiceSpec) -> ServiceSpec {
 
 /// Returns the spec as it was written, to be kept beside its canonical form; `None` if both
 /// are equal. Drops registry credentials.
-pub fn original_spec(
+pub fn submitted_spec_if_different(
     mut written: ServiceSpec,
     canonical: &ServiceSpec,
 ) -> Option<Box<ServiceSpec>> {
@@ -67,7 +67,10 @@ pub fn original_spec(
 
 /// Returns a new spec for `service` with the parts that it leaves unchanged as they were written.
 /// Skep's own clients edit the canonical form, and Docker's clients still expect what they wrote.
-pub(crate) fn keep_original_form(service: &Service, mut new: ServiceSpec) -> ServiceSpec {
+pub(crate) fn keep_unchanged_parts_as_submitted(
+    service: &Service,
+    mut new: ServiceSpec,
+) -> ServiceSpec {
     macro_rules! keep {
         ($new:ident, $old:ident, $written:ident: $($part:ident)+) => {$(
             if $new.$part == $old.$part {
@@ -101,7 +104,7 @@ pub fn requires_task_replacement(
     old: (Option<&TaskSpec>, Option<&EndpointSpec>),
     new: (Option<&TaskSpec>, Option<&EndpointSpec>),
 ) -> bool {
-    task_port_settings(old.1) != task_port_settings(new.1)
+    host_ports_and_uses_ingress(old.1) != host_ports_and_uses_ingress(new.1)
         || old.0.map(comparable_task_spec) != new.0.map(comparable_task_spec)
         || matches!((old.0, new.0), (Some(old), Some(new)) if addresses::task_addrs_differ(old, new))
 }

@@ -44,7 +44,7 @@ fn validate_companion(
     if let Some(wanted) = &companion.resources {
         policy::validate_resources(&format!("{field}.resources"), wanted, warnings)?;
     }
-    if let Some(name) = find_field_reserved_for_main(spec) {
+    if let Some(name) = find_main_container_only_field(spec) {
         return Err(Error::invalid(
             format!("{at}.{name}"),
             "can only be set on the main container, and applies to all containers in the task",
@@ -60,7 +60,7 @@ fn validate_companion(
 
 /// Returns a setting that only the main container can have, because all containers of a task share
 /// its network namespace and leave load balancing together.
-fn find_field_reserved_for_main(spec: &ContainerSpec) -> Option<&'static str> {
+fn find_main_container_only_field(spec: &ContainerSpec) -> Option<&'static str> {
     let dns = spec.dns.as_ref();
     let has_dns = dns.is_some_and(|d| *d != DnsConfig::default());
     let set = [

@@ -91,11 +91,11 @@ pub(super) fn validate(
         let hint = "specify the published ports";
         return Err(Error::invalid(format!("{field}.ports"), message).hint(hint));
     }
-    validate_virtual_ports(field, endpoint, resolution)
+    validate_vip_port_mappings(field, endpoint, resolution)
 }
 
 /// Checks the ports of the virtual address that lead to another port of the tasks.
-fn validate_virtual_ports(
+fn validate_vip_port_mappings(
     field: &str,
     endpoint: &EndpointSpec,
     resolution: EndpointMode,
@@ -237,7 +237,7 @@ pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<(
         }
         let at = format!("endpoint.ports[{i}].published_port");
         if port.mode() == PortMode::Ingress {
-            check_not_reserved(world, &at, port)?;
+            check_not_swarm_port(world, &at, port)?;
         }
         let number = (port.protocol, port.published_port);
         let others = world.services_publishing_port(number);
@@ -284,7 +284,7 @@ fn ingress_ports(service: &Service) -> BTreeSet<PublishedPort> {
 
 /// Fails if the hosts use the port, because publishing the managers'
 /// own port would disconnect the swarm's nodes from each other.
-fn check_not_reserved(world: &World, at: &str, port: &PortConfig) -> Result<()> {
+fn check_not_swarm_port(world: &World, at: &str, port: &PortConfig) -> Result<()> {
     let number = port.published_port;
     let what = match port.protocol() {
         PortProtocol::Tcp if is_manager_port(world, number) => "managers listen on",
@@ -303,7 +303,7 @@ fn is_manager_port(world: &World, port: u32) -> bool {
 
 /// Returns the settings of an endpoint that a running task depends on: ports opened on its own
 /// node, and whether it is on the ingress network. The others only concern load balancing.
-pub fn task_port_settings(endpoint: Option<&EndpointSpec>) -> (Vec<&PortConfig>, bool) {
+pub fn host_ports_and_uses_ingress(endpoint: Option<&EndpointSpec>) -> (Vec<&PortConfig>, bool) {
     let ports = endpoint.map_or(&[][..], |e| e.ports.as_slice());
     let (own, everywhere): (Vec<&PortConfig>, Vec<&PortConfig>) =
         ports.iter().partition(|p| p.mode() == PortMode::Host);

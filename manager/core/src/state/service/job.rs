@@ -135,7 +135,7 @@ pub fn runs_in_progress(service: &Service) -> impl Iterator<Item = &JobRun> {
 
 /// Returns the job runs that may have tasks: those in progress and, for a global job without a
 /// schedule, the last run, because nodes may join later.
-pub fn active_runs(service: &Service) -> BTreeSet<u64> {
+pub fn runs_that_may_have_tasks(service: &Service) -> BTreeSet<u64> {
     if service.is_stopped() {
         return BTreeSet::new();
     }
@@ -279,7 +279,7 @@ pub fn start(service: &mut Service, now: Nanos) {
 
 /// Handles an update of a job. Without a schedule the job runs again, as in Swarm;
 /// with one, the next due time is recomputed if the schedule differs from `before`.
-pub fn handle_update(service: &mut Service, before: Option<&Schedule>, now: Nanos) {
+pub fn rerun_or_reschedule_on_update(service: &mut Service, before: Option<&Schedule>, now: Nanos) {
     if !service.is_job() || service.is_stopped() {
         return;
     }

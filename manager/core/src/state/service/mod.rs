@@ -27,21 +27,25 @@ pub mod sleep;
 mod volume_backup;
 mod volumes;
 
-pub(crate) use canonical::keep_original_form;
-pub use canonical::{canonical_service_spec, original_spec, requires_task_replacement};
+pub(crate) use canonical::keep_unchanged_parts_as_submitted;
+pub use canonical::{
+    canonical_service_spec, requires_task_replacement, submitted_spec_if_different,
+};
 pub(in crate::state) use endpoint::owned_ports;
 pub use endpoint::{
-    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, task_port_settings,
+    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, host_ports_and_uses_ingress,
 };
 pub use image::registry;
 pub use placement::{GENERIC_COUNT_MAX, PRIORITY_MAX};
 pub use policy::validate_log_driver;
 pub(super) use volume_backup::KEEP_MAX;
 pub use volume_backup::{SLOT_BACKUPS_MAX, count_backed_up_volumes};
-pub(crate) use volumes::{current_volumes, is_singleton, is_tracked_volume, named_volumes};
 pub use volumes::{
     has_local_data, has_volume_per_slot, is_per_slot, pins_slots_to_nodes, varies_by_slot,
     volume_name_on_node,
+};
+pub(crate) use volumes::{
+    is_singleton, is_tracked_volume, tracked_volume_mounts, volumes_for_new_tasks,
 };
 
 use prost::Message;
@@ -70,7 +74,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
         let message = format!("the spec has {bytes} bytes; at most {SPEC_BYTES_MAX} are allowed");
         return Err(Error::invalid("", message));
     }
-    let _allowance = template::TimeBudget::begin();
+    let _allowance = template::SharedValidationBudget::begin();
     check::check_dns_name("name", &spec.name)?;
     check::check_label_keys("labels", &spec.labels)?;
     check::check_text("kube_workload", spec.kube_workload())?;

@@ -8,7 +8,7 @@ use crate::state::check;
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     validate_max_unavailable(spec)?;
-    validate_disconnect(spec)
+    validate_disconnect_policy(spec)
 }
 
 /// Returns the mode of a service that is not replicated, for errors; `None` if it is.
@@ -40,7 +40,7 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
+fn validate_disconnect_policy(spec: &ServiceSpec) -> Result<()> {
     let Some(policy) = &spec.disconnect else {
         return Ok(());
     };

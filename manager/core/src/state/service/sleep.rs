@@ -30,7 +30,7 @@ pub(crate) fn last_scaled_to_zero_at(service: &Service) -> Nanos {
 }
 
 /// Returns why no task was ready when the service went to sleep, as long as it sleeps.
-pub(crate) fn wake_failure(service: &Service) -> Option<&str> {
+pub(crate) fn scale_from_zero_failure(service: &Service) -> Option<&str> {
     let failure = service.sleep.as_ref()?.failure.as_str();
     (!failure.is_empty() && is_scaled_to_zero(service)).then_some(failure)
 }
@@ -60,7 +60,7 @@ pub(crate) fn set_replicas_without_update(
 }
 
 /// Whether the service was woken for its present update, so that no older task is left to serve.
-pub(crate) fn was_woken_for_update(service: &Service) -> bool {
+pub(crate) fn was_scaled_from_zero_for_update(service: &Service) -> bool {
     let both = service.scaled.as_ref().zip(service.update_status.as_ref());
     both.is_some_and(|(scaled, status)| scaled.from == 0 && scaled.at_ns == status.started_at_ns)
 }

@@ -104,7 +104,7 @@ pub(crate) fn is_tracked_volume(mount: &Mount) -> bool {
 }
 
 /// Iterates over the volumes with a record that a task of the slot mounts, by name.
-pub(crate) fn named_volumes<'a>(
+pub(crate) fn tracked_volume_mounts<'a>(
     service: &'a Service,
     task: Option<&'a TaskSpec>,
     slot: u64,
@@ -125,11 +125,11 @@ pub(crate) fn named_volumes<'a>(
 }
 
 /// Iterates over the volumes that new tasks of the slot mount.
-pub(crate) fn current_volumes(
+pub(crate) fn volumes_for_new_tasks(
     service: &Service,
     slot: u64,
 ) -> impl Iterator<Item = (String, &Mount)> {
-    named_volumes(service, service.task_spec(), slot)
+    tracked_volume_mounts(service, service.task_spec(), slot)
 }
 
 /// Whether the service runs at most one task at a time, even under load.

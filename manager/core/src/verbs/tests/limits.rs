@@ -6,7 +6,7 @@ use skep_proto::v1::service_spec::Mode;
 
 use super::*;
 use crate::state::SERVICE_BYTES_MAX;
-use crate::verbs::limits::{CHANGE_BYTES_MAX, HOMES_MAX, PORTS_MAX, check_changes};
+use crate::verbs::limits::{CHANGE_BYTES_MAX, HOMES_MAX, PORTS_MAX, check_change_limits};
 use crate::verbs::size_budget::HOME_BYTES;
 
 fn update(swarm: &Swarm, spec: ServiceSpec) -> Verb {
@@ -301,7 +301,7 @@ fn port_limit_fits_five_times_in_the_size_limit() {
             ..EndpointSpec::default()
         });
         let service = crate::testing::service("w", spec, 1);
-        check_changes(&swarm.world, &[put_change(service)])
+        check_change_limits(&swarm.world, &[put_change(service)])
     };
     assert!(with(PORTS_MAX - 1, 1).is_ok());
     let error = with(PORTS_MAX, 1).unwrap_err();

@@ -466,7 +466,7 @@ fn next(task: &Task, i: usize, fails: u8) -> Option<TaskReport> {
         Assigned => Accepted,
         Accepted => Preparing,
         Preparing => Ready,
-        Ready if task.desired() == task.target_state() => Starting,
+        Ready if task.desired() == task.desired_state_after_start() => Starting,
         Starting => Running,
         Running if task.desired() == Complete => Complete,
         _ => return None,

@@ -109,8 +109,8 @@ async fn stat_container_path(
 ) -> Result<(String, Option<PathStat>)> {
     let line = open_read_stream(client, reference, path, true).await?;
     let body = line.from.read_to_end().await?;
-    let (_, container) = companions::split_reference(reference);
-    let answered = companions::format_reference(&line.names.task_id, container);
+    let (_, container) = companions::split_container_reference(reference);
+    let answered = companions::format_container_reference(&line.names.task_id, container);
     Ok((answered, serde_json::from_slice(&body).ok()))
 }
 

@@ -21,7 +21,7 @@ use skep_manager::control::{
     LoadMetricsProvider, LogProvider, ManagerTerminator, MemberHealth, NetworkStatusProvider,
 };
 use skep_manager::identity::{BootstrapOptions, bootstrap_swarm};
-use skep_manager::memory::MemorySwarm;
+use skep_manager::memory::InMemorySwarm;
 use skep_manager::seam::{Leader, StateReader, StateWriter};
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::transport::{Caller, Credentials, DelegatedCaller, Peer, PeerRole, RequestOrigin};
@@ -49,7 +49,7 @@ const DECISIONS_MAX: usize = 50;
 
 /// The in-memory swarm with a planner, which decides after each write.
 struct Memory {
-    swarm: Arc<MemorySwarm>,
+    swarm: Arc<InMemorySwarm>,
     /// The planner, and the transactions that it has not observed yet.
     planner: Mutex<(Planner, broadcast::Receiver<Arc<AppliedTransaction>>)>,
 }
@@ -204,7 +204,7 @@ impl Swarm {
             node_id: founding.node_id.clone(),
             addr: String::new(),
         };
-        let swarm = MemorySwarm::new(World::default(), 64);
+        let swarm = InMemorySwarm::new(World::default(), 64);
         swarm
             .leadership
             .send_modify(|now| now.leader = Some(leader));

@@ -32,7 +32,7 @@ fn with_ports(ports: &[PortConfig]) -> NetworkTables {
 
 /// Returns the chain of each element of a map of published ports.
 fn chains(rules: &Ruleset, map: &'static str) -> Vec<String> {
-    let elements = rules.set_elements(Table::Ip, map);
+    let elements = rules.elements_in_set(Table::Ip, map);
     elements
         .map(|(key, chain)| format!("{key}: {}", chain.trim_start_matches("goto ")))
         .collect()
@@ -52,7 +52,7 @@ fn range(ports: u32, tasks: u8) -> Backends {
 fn rule_count_is_linear_in_ports_plus_tasks() {
     let elements = |ports, tasks| {
         let script = planner()
-            .full_state(&tables(with(range(ports, tasks))))
+            .plan_full_state(&tables(with(range(ports, tasks))))
             .rules
             .recreate_script();
         let chains = script.matches("add chain ip skep port_").count();
@@ -82,7 +82,7 @@ fn ports_with_the_same_target_share_a_chain() {
     let to_80 = (8080..8084).map(|number| tcp(number, 80));
     let same = (9000..9004).map(|number| tcp(number, number));
     let ports: Vec<PortConfig> = to_80.chain(same).chain([udp]).collect();
-    let rules = planner().full_state(&tables(with_ports(&ports))).rules;
+    let rules = planner().plan_full_state(&tables(with_ports(&ports))).rules;
     assert_eq!(
         chains(&rules, "published"),
         [
@@ -115,7 +115,7 @@ fn remapped_port_range_shares_a_chain() {
         let shifted = service.ports.iter_mut();
         shifted.for_each(|port| port.target_port -= 3000);
         let script = planner()
-            .full_state(&tables(with(service)))
+            .plan_full_state(&tables(with(service)))
             .rules
             .recreate_script();
         assert_eq!(script.matches("add chain ip skep port_").count(), 1);
@@ -126,7 +126,7 @@ fn remapped_port_range_shares_a_chain() {
     let range = (8000..8004).map(|number| tcp(number, number + 1000));
     let ports: Vec<PortConfig> = range.chain([tcp(80, 9000), tcp(81, 9001)]).collect();
     let script = planner()
-        .full_state(&tables(with_ports(&ports)))
+        .plan_full_state(&tables(with_ports(&ports)))
         .rules
         .recreate_script();
     for rule in [
@@ -142,7 +142,7 @@ fn remapped_port_range_shares_a_chain() {
 #[test]
 fn small_port_sets_get_one_chain_per_port() {
     let ports = [tcp(80, 80), tcp(443, 443)];
-    let rules = planner().full_state(&tables(with_ports(&ports))).rules;
+    let rules = planner().plan_full_state(&tables(with_ports(&ports))).rules;
     let apart = ["6 . 443: port_6_443", "6 . 80: port_6_80"];
     assert_eq!(chains(&rules, "published"), apart);
 }
@@ -153,7 +153,7 @@ fn ports_route_only_to_tasks_that_publish_them() {
     updated.ports = vec![tcp(9000, 9000), tcp(9001, 9001), tcp(9002, 9002)];
     updated.endpoints[1].ports = vec![tcp(9001, 9001), tcp(9002, 80)];
     let script = planner()
-        .full_state(&tables(with(updated)))
+        .plan_full_state(&tables(with(updated)))
         .rules
         .recreate_script();
     for rule in [
@@ -175,7 +175,7 @@ fn address_bound_ports_each_have_a_stable_chain() {
     let own = |number: u32| format!("port_6_{number}_{}", nftables::short_digest("192.0.2.7"));
     let all = [9000, 9001, 9002, 9003];
     let told = with_ports(&all.map(bound));
-    let rules = planner().full_state(&tables(told.clone())).rules;
+    let rules = planner().plan_full_state(&tables(told.clone())).rules;
     let lasting = all.map(|n| format!("192.0.2.7 . 6 . {n}: {}", own(n)));
     assert_eq!(chains(&rules, "bound"), lasting);
     let script = rules.recreate_script();
@@ -209,7 +209,7 @@ fn proxy_knows_only_the_tasks_of_its_own_ports() {
         announced(tcp(8443, 443)),
     ];
     let tables = tables(with_ports(&ports));
-    let rules = planner().full_state(&tables).rules;
+    let rules = planner().plan_full_state(&tables).rules;
     let redirect = "port_6_8443 meta l4proto 6 redirect to :24790";
     assert!(
         rules.recreate_script().contains(redirect),
