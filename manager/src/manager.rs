@@ -432,15 +432,14 @@ impl Manager {
         warnings.extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {
             warnings.push(
-                "the swarm has no leader: it is possible that too few managers are online; more \
-                 than half of them must be"
+                "the swarm has no leader: check that more than half of the managers are online"
                     .to_owned(),
             );
         }
         if info.manager_count == 2 {
             warnings.push(
-                "running a swarm with two managers: losing either one stops it; add a third, or \
-                 run one"
+                "a swarm with two managers loses quorum if either fails; add a third manager, or \
+                 use only one"
                     .to_owned(),
             );
         }
@@ -475,8 +474,8 @@ impl Manager {
         let voters = self.consensus.members().iter().filter(|m| m.voter).count();
         if !force {
             return Err(Error::precondition(manager_leave_warning(voters)).hint(
-                "demote this node first (skep node demote), or use --force: the swarm's state on \
-                 this node is then lost",
+                "demote this node first (skep node demote), or use --force, which discards this \
+                 node's copy of the swarm's state",
             ));
         }
         if voters <= 1 {

@@ -65,7 +65,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
                 link.restore_engine_socket()?;
             }
             wait_for_socket_link(&link, false, session.timeout()).await?;
-            ui.status(&format!("{path} no longer serves the swarm"));
+            ui.status(&format!("{path} no longer serves the swarm API"));
         }
         Command::Status if !link.is_enabled() => ui.write_line("unlinked")?,
         Command::Status if link.exists() && daemon_runs => ui.write_line("linked")?,

@@ -44,8 +44,8 @@ pub(super) async fn handle_node_ahead_of_leader(
             );
         }
         return Err(CloseReason::Denied(Error::precondition(format!(
-            "the leader is in outdated term {}, but this node has seen term {}: `skep explain` on \
-             a manager shows how to recover",
+            "the leader has outdated term {} (this node has seen term {}): run `skep explain` on a \
+             manager to see how to recover",
             term.number, hello.term
         ))));
     }

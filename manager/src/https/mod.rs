@@ -154,7 +154,7 @@ fn describe_tls_error(error: &io::Error) -> String {
             let expected = expected.to_str();
             let names = presented.join(", ");
             if presented.is_empty() {
-                format!("has a certificate that is not valid for any name, expected {expected}")
+                format!("has a certificate that lists no host names (expected {expected})")
             } else {
                 format!("has a certificate for {names}, not {expected}")
             }

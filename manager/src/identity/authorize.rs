@@ -94,7 +94,7 @@ pub fn authorize_expired_renewal<'a>(
     };
     if !is_newest {
         return Err(Error::permission(format!(
-            "node {} has already been issued a newer certificate than the expired one",
+            "the expired certificate of node {} has already been replaced by a newer certificate",
             peer.node_id
         ))
         .hint(hint));

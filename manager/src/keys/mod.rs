@@ -238,13 +238,14 @@ impl LockedKeys {
         let (wanted, given) = (&self.locked.key, format_key_id(key.key().id()));
         if *wanted != given {
             return Err(Error::permission(format!(
-                "invalid key: this manager was locked on {} with key {wanted}, but got key {given}",
+                "invalid key: this manager was locked on {} with key {wanted}, not key {given}",
                 self.locked_since()
             ))
             .at("unlock key")
             .hint(
-                "if the key was rotated while this manager was offline, use the key from when it \
-                 was last up; if that key is lost, run skep swarm leave --force, then join again",
+                "if the key was rotated while this manager was offline, use the key that was \
+                 current when it went offline; if that key is lost, run skep swarm leave --force, \
+                 then join again",
             ));
         }
         file::decrypt(self, key)

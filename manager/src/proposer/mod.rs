@@ -234,8 +234,8 @@ impl StateWriter for Proposer {
 fn leader_timeout_error(last: &Error) -> Error {
     let text = format!("timed out waiting for the swarm's leader: {}", last.message);
     Error::timeout(text).hint(
-        "more than half of the managers must be online; `skep node ls` on any manager shows which \
-         are. It is safe to retry: the same request is applied only once",
+        "more than half of the managers must be online; check with `skep node ls` on any manager. \
+         It is safe to retry: the same request is applied only once",
     )
 }
 

@@ -63,7 +63,7 @@ impl LimitedBody {
             let limit = self.method.message_bytes_max;
             if self.rest > limit {
                 let (bytes, path) = (self.rest, self.method.path);
-                let why = format!("has {bytes} bytes; {path} accepts at most {limit}");
+                let why = format!("is {bytes} bytes long; {path} accepts at most {limit}");
                 return Err(Error::invalid("message", why));
             }
             self.nested.start_next_message();

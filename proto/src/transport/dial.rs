@@ -123,7 +123,7 @@ impl Connector {
         let name = name.map_err(io::Error::other)?;
         let limit = self.options.connect_timeout;
         let late = |limit: Duration, what: &str| {
-            let text = format!("no response within {limit:?}, {what}");
+            let text = format!("no response within {limit:?}: {what}");
             io::Error::new(io::ErrorKind::TimedOut, text)
         };
         let began = tokio::time::Instant::now();

@@ -86,7 +86,7 @@ pub async fn probe_https_handshake(
     Err(match error.get_ref().and_then(|tls| tls.downcast_ref()) {
         Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             Error::unsupported(format!(
-                "the manager at {addr} does not serve Kubernetes' and Docker's APIs on that port"
+                "the manager at {addr} does not serve the Kubernetes and Docker APIs on that port"
             ))
             .hint("upgrade Skep on that host, or choose another manager with --server")
         }

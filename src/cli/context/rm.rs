@@ -47,8 +47,8 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         if each.record(ui, removed).is_some() {
             ui.write_line(name)?;
             ui.hint(&format!(
-                "only the local copy was removed, nothing was revoked; to revoke every copy, run \
-                 skep context revoke {issued_name} on a manager"
+                "only the local copy was removed and nothing was revoked; to revoke every copy, \
+                 run skep context revoke {issued_name} on a manager"
             ));
         }
     }

@@ -86,8 +86,8 @@ fn rolled_back_error(name: &str, status: &UpdateStatus) -> Error {
 /// Returns the error for an update that completed although some of its tasks failed.
 pub fn partial_failure_error(name: &str, status: &UpdateStatus) -> Error {
     Error::precondition(format!("service {name}: {}", status.message)).hint(format!(
-        "skep service ps {name} shows why they failed; skep service rollback {name} reverts the \
-         update"
+        "skep service ps {name} shows why the tasks failed; skep service rollback {name} reverts \
+         the update"
     ))
 }
 

@@ -30,8 +30,11 @@ fn parse_filter(text: &str) -> Result<FilterTerm, String> {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !args.force {
         return Err(CommandError::usage(
-            Error::invalid("--force", "is required: this removes every unused network")
-                .hint("to list the unused networks: skep network ls --filter dangling=true"),
+            Error::invalid(
+                "--force",
+                "is required because this command removes every unused network",
+            )
+            .hint("to list the unused networks: skep network ls --filter dangling=true"),
         ));
     }
     let client = session.client().await?;

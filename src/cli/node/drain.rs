@@ -114,7 +114,7 @@ fn timeout_error(
         .chain(volumes)
         .collect();
     let error = Error::precondition(format!(
-        "{name} is not drained after {} s: {}",
+        "{name} did not finish draining within {} s: {}",
         timeout.as_secs(),
         which.join("; ")
     ))

@@ -115,8 +115,8 @@ impl Takeover<'_> {
                 self.record_volume_hosts(old, &new, found, service).await?;
             } else if !is_takeover_pending(found) && !is_idle {
                 ui.warning(&format!(
-                    "service {} was not switched back: it was not paused in the Docker Swarm by \
-                     a takeover",
+                    "service {} was not switched back: no takeover has paused it in the Docker \
+                     Swarm",
                     service.name
                 ));
                 continue;

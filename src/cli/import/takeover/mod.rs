@@ -301,8 +301,8 @@ impl Takeover<'_> {
             let mut uses = volumes.iter().flat_map(|held| &held.volume.uses);
             if let Some(used) = uses.find(|used| ids.contains(&used.container_id.as_str())) {
                 setup.findings.warnings.push(format!(
-                    "service {} has an anonymous volume at {}, which will be lost with its \
-                     container, as in any update",
+                    "service {} has an anonymous volume at {}, which will be lost when its \
+                     container is replaced, as in any update",
                     member.old.name, used.target
                 ));
             }

@@ -86,8 +86,8 @@ impl Takeover<'_> {
             "they use a template or a driver".clone_into(&mut why);
         }
         Err(Error::precondition(format!("some secrets cannot be copied: {why}")).hint(format!(
-            "create them from your own files, or on a host where a task mounts them, then run the \
-             command again:\n  {}",
+            "create them from your own files, or copy them from a task that mounts them, then run \
+             the command again:\n  {}",
             commands.join("\n  ")
         )))
     }
