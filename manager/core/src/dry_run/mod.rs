@@ -57,8 +57,8 @@ pub fn plan_write_request(
     );
     if !of_service {
         let message = "only changes to a single service or node can be planned";
-        let hint =
-            "plan a service create, update, scale, rollback, restart, stop, start, rebalance or rm";
+        let hint = "the service commands that can be planned are create, update, scale, rollback, \
+             restart, stop, start, rebalance and rm";
         return Err(Error::new(Code::Unsupported, message).hint(hint));
     }
     let execution = verbs::execute(world, request, now, seed)?;

@@ -80,12 +80,13 @@ fn describe_run(run: &JobRun, now: Nanos) -> String {
     let took = format_duration(run.ended_at_ns.saturating_sub(run.started_at_ns));
     let (number, completed, failed) = (run.iteration, run.completed, run.failed);
     if run.succeeded {
-        format!("run {number} completed {ago} ago after {took}, tasks: {completed}")
+        format!("run {number} completed {ago} ago (took {took}; completed tasks: {completed})")
     } else if failed == 0 {
-        format!("run {number} was stopped {ago} ago after {took}, unfinished")
+        format!("run {number} was stopped {ago} ago, before it finished (ran for {took})")
     } else {
         format!(
-            "run {number} failed {ago} ago after {took}, tasks: {failed} failed, {completed} completed"
+            "run {number} failed {ago} ago (took {took}; tasks: {failed} failed, \
+             {completed} completed)"
         )
     }
 }

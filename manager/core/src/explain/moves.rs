@@ -80,8 +80,8 @@ fn disconnect_note(service: &Service, task: &Task, node: &Node, now: Nanos) -> S
             format!("{silent}; {task} will be replaced in {wait}")
         }
         _ => format!(
-            "{silent}; {task} waits for it (--on-disconnect keep); to stop waiting: skep node update \
-             --availability drain {name}"
+            "{silent}; {task} is waiting for the node to return (--on-disconnect keep); to stop \
+             waiting: skep node update --availability drain {name}"
         ),
     }
 }

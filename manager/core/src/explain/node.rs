@@ -76,8 +76,8 @@ pub fn stale_leader_state_problem(world: &World) -> Option<Problem> {
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
         what: format!(
-            "the swarm's state is older than what {} saw before (was a disk or VM snapshot \
-             restored?); later changes are lost, and those nodes accept no tasks",
+            "the swarm's state is older than what {} saw earlier (was a disk or VM snapshot \
+             restored?); later changes are lost, and those nodes are refusing tasks",
             pluralise(ahead, "node")
         ),
         notes: vec![
@@ -113,7 +113,8 @@ pub(super) fn unknown_node_state_note(node: &Node, now: Nanos) -> Option<String>
             Some("rejects the managers' state as outdated: its tasks are left alone".to_owned())
         }
         NodeState::Suspect => Some(format!(
-            "lost its connection {ago} ago: its tasks are left alone until it is back or down"
+            "lost its connection {ago} ago: its tasks are left alone until it reconnects or is \
+             marked down"
         )),
         NodeState::Unknown if node.is_awaiting_reconnect() => Some(format!(
             "has not connected since the swarm was restored {ago} ago: its tasks are left alone. \
@@ -222,7 +223,10 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
             .map(|(service, slot)| format!("{service}.{slot}"));
         let named: Vec<String> = named.collect();
         return vec![
-            kept_for(format!("volumes of {}", join_names(&named, NAMED_MAX))),
+            kept_for(format!(
+                "copy of the volumes of {}",
+                join_names(&named, NAMED_MAX)
+            )),
             format!(
                 "{remove_hint}, or skep service update --reset-home {slot} {service} to start with \
                  an empty volume elsewhere"

@@ -230,7 +230,8 @@ pub(super) fn fencing_wait_note(
             "starts when its predecessor on {node} has stopped writing to their shared volume"
         ),
         _ => format!(
-            "starts in {}: until then its predecessor on {node} may still write to their shared volume",
+            "starts in {}, because its predecessor on {node} may still write to their shared \
+             volume until then",
             format_duration(at - now)
         ),
     })

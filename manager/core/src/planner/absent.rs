@@ -110,8 +110,9 @@ impl Planner {
             }
             let down = format_duration(now.saturating_sub(node_down_since(node)));
             let limit = format_duration(limit);
-            let why =
-                format!("it was down for {down}, and this swarm removes workers after {limit}");
+            let why = format!(
+                "it was down for {down}, and workers are removed after being down for {limit}"
+            );
             for change in removal_changes(&draft.world, node, now, &why) {
                 self.observe(&draft.apply_change(change));
             }

@@ -375,8 +375,8 @@ pub(super) fn check_network_spec_rule(rule: &str, world: &World, spec: &NetworkS
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(
-                "the subnet is not a private range, so those public addresses would be unreachable \
-                 from the hosts"
+                "it is not a private range, so the hosts could no longer reach the public \
+                 addresses in it"
                     .to_owned(),
             );
         }

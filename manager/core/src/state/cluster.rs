@@ -179,11 +179,11 @@ pub fn update_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> 
     if !cluster.spec.as_ref().is_some_and(|spec| spec.autolock) {
         cluster.unlock_key.clear();
         if rotate {
-            return Err(
-                Error::precondition("cannot rotate because autolock is not turned on")
-                    .at("rotate_unlock_key")
-                    .hint("skep swarm update --autolock enables it and generates a new key"),
-            );
+            return Err(Error::precondition(
+                "cannot rotate the unlock key: autolock is not turned on",
+            )
+            .at("rotate_unlock_key")
+            .hint("skep swarm update --autolock enables it and generates a new key"));
         }
         return Ok(());
     }

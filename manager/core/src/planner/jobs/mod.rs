@@ -73,7 +73,7 @@ impl Planner {
                     }
                     job::TriggerOutcome::Skipped => "is still active: skipping the scheduled run",
                     job::TriggerOutcome::Missed => {
-                        "was the last run to start: later scheduled runs were missed"
+                        "is still the latest run: the runs scheduled since then were missed"
                     }
                 },
             });

@@ -120,7 +120,7 @@ impl VolumeGroup {
     pub fn immovable_reason(&self) -> Option<String> {
         if self.volumes.len() > VOLUMES_MAX {
             return Some(format!(
-                "its tasks mount more than {VOLUMES_MAX} volumes together"
+                "its tasks mount more than {VOLUMES_MAX} volumes in total"
             ));
         }
         self.volumes.values().find_map(|volume| {

@@ -52,7 +52,7 @@ fn validate_companion(
         .hint(format!("set task.container.{name}")));
     }
     if kind == CompanionKind::Init && spec.health.is_some() {
-        let message = "an init container cannot have a health check: it is done when it exits";
+        let message = "an init container cannot have a health check: it runs to completion";
         return Err(Error::invalid(format!("{at}.health"), message));
     }
     Ok(())

@@ -47,7 +47,7 @@ pub fn check_order(world: &World, spec: &ServiceSpec) -> Result<Vec<String>> {
     let missing = names.filter(|name| world.service_named(name).is_none());
     let own = &spec.name;
     let warning = |name: &String| {
-        format!("service {name} does not exist yet: tasks of {own} wait until it does")
+        format!("service {name} does not exist yet: tasks of {own} will wait for it")
     };
     Ok(missing.map(warning).collect())
 }

@@ -22,7 +22,7 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
             .hint("use, for example, 10m to check every ten minutes, or 0 to disable checking"));
     }
     if spec.is_job() && spec.schedule.is_none() {
-        let message = "cannot be set for a job: every new image would run it again";
+        let message = "cannot be set for a job: every new image would trigger a run";
         let hint = "add a schedule instead: the next run then uses the new image";
         return Err(Error::invalid(field, message).hint(hint));
     }

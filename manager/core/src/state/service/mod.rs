@@ -71,7 +71,8 @@ pub const SPEC_BYTES_MAX: usize = 3 << 18;
 pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
     let bytes = spec.encoded_len();
     if bytes > SPEC_BYTES_MAX {
-        let message = format!("the spec has {bytes} bytes; at most {SPEC_BYTES_MAX} are allowed");
+        let message =
+            format!("the spec is {bytes} bytes long; at most {SPEC_BYTES_MAX} are allowed");
         return Err(Error::invalid("", message));
     }
     let _allowance = template::SharedValidationBudget::begin();
