@@ -190,7 +190,7 @@ impl Contexts {
         if self.current() == name {
             if !force {
                 return Err(Error::precondition(format!("context {name} is in use"))
-                    .hint("run skep context use default first, or remove it with --force"));
+                    .hint("run skep context use default first, or add --force"));
             }
             self.set_current(DEFAULT_CONTEXT)?;
         }

@@ -31,8 +31,8 @@ impl Variables<'_> {
         let length = found.as_ref().map_or(0, String::len);
         *self.left = self.left.checked_sub(length).ok_or_else(|| {
             format!(
-                "expanding variable {name} takes the interpolated text over {FILLED_BYTES_MAX} \
-                 bytes; look for variables that reference each other repeatedly"
+                "expanding variable {name} takes the interpolated text past the limit of \
+                 {FILLED_BYTES_MAX} bytes; look for variables that reference each other repeatedly"
             )
         })?;
         Ok(found)

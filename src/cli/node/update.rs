@@ -136,7 +136,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.wait && !drains {
         return Err(CommandError::usage(
             Error::invalid("--wait", "requires --availability drain")
-                .hint("only a drain can be waited for; other node changes take effect immediately"),
+                .hint("--wait only applies to a drain; other node changes take effect at once"),
         ));
     }
     let client = session.client().await?;

@@ -90,7 +90,7 @@ async fn wait_until_removed(
         };
         if !timeout.is_zero() && started.elapsed() >= timeout {
             let message = format!(
-                "the stack was removed, but after {timeout:?} {} tasks remain, such as {}",
+                "the stack was removed, but {} tasks still remain after {timeout:?}, including {}",
                 tasks.len(),
                 first.short_name(),
             );

@@ -43,7 +43,7 @@ impl ComposeSource {
             return Err(Error::invalid(
                 "--compose-file",
                 format!(
-                    "not specified, and none of {} exists in the current directory",
+                    "not specified, and the current directory has none of the default files ({})",
                     DEFAULTS.join(", ")
                 ),
             )

@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if node.is_some() {
         let error = Error::invalid(
             "VOLUME",
-            "cannot abandon one node's copy of a volume, only the whole volume",
+            "cannot abandon a single node's copy; only a whole volume can be abandoned",
         );
         let hint = format!(
             "skep volume abandon {name} abandons the volume; skep volume rm {} removes the copy",

@@ -103,7 +103,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             "the task that mounts this volume also needs volume {other}, which is lost"
         ));
         ui.hint(&format!(
-            "skep volume recover {other} restores it; skep volume abandon {other} starts it empty"
+            "restore it with skep volume recover {other}, or start with an empty volume: skep \
+             volume abandon {other}"
         ));
     }
     if lost.is_empty() && !args.detach {

@@ -48,7 +48,7 @@ pub fn map_companions_to_owners(services: &NodeView<'_>) -> Result<BTreeMap<Stri
             }
             steps += 1;
             if steps > count {
-                return Err(mode.error("services join each other's networks in a cycle"));
+                return Err(mode.error("network_mode settings refer to each other in a cycle"));
             }
         }
         owners.insert(name.to_owned(), owner.to_owned());

@@ -64,8 +64,8 @@ pub fn ignored_key_warnings(root: &NodeView<'_>) -> Vec<String> {
     let unsupported: Vec<&str> = unsupported.map(|(name, _)| name).collect();
     if !unsupported.is_empty() {
         warnings.push(format!(
-            "network_mode is ignored ({}) unless it is host, bridge, none or service:NAME: each \
-             task has its own namespaces",
+            "network_mode is ignored ({}): each task has its own namespaces, so only host, bridge, \
+             none and service:NAME are supported",
             unsupported.join(", ")
         ));
     }

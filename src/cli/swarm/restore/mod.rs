@@ -89,8 +89,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
         let hint = match args.open_backup(false).await {
             Ok(_) => {
-                "a backup can only be restored on a host that is not in a swarm: skep swarm leave \
-                 --force"
+                "a backup can only be restored on a host that is not in a swarm; first run skep \
+                 swarm leave --force"
             }
             Err(error) if error.code() == Code::Invalid => {
                 "a backup can only be restored on a host that is not in a swarm; before leaving, \

@@ -67,11 +67,13 @@ pub(super) fn choose_swarm(
         }
         (None, Some(_)) => {
             return Err(Error::precondition(format!(
-                "none of the hosts that responded is in the swarm of context {wanted}"
+                "none of the hosts that responded belongs to the swarm that context {wanted} \
+                 points to"
             ))
             .hint(format!(
-                "to add hosts to that swarm, list one of its managers too; for another swarm, \
-                 pass --name NAME; if it is gone, run skep context rm --force {wanted}"
+                "to add hosts to that swarm, list one of its managers too; to set up another \
+                 swarm, pass --name NAME; if the context's swarm no longer exists, run skep \
+                 context rm --force {wanted}"
             )));
         }
     };

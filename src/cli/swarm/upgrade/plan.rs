@@ -98,8 +98,8 @@ impl UpgradePlan {
         let needed = all / 2 + 1;
         if all < 3 {
             self.notes.push(format!(
-                "with {all} {} the swarm accepts no changes while one restarts; containers keep \
-                 running",
+                "with {all} {} the swarm accepts no changes while a manager restarts; containers \
+                 keep running",
                 if all == 1 { "manager" } else { "managers" }
             ));
         } else if reached <= needed {
@@ -142,8 +142,8 @@ impl UpgradePlan {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
         if cluster.level.max(1) < newest && self.next_host().is_none() {
             self.notes.push(
-                "you can downgrade until a new feature is used, or until skep swarm upgrade \
-                 --finish"
+                "you can downgrade until a new feature is used, or until you run skep swarm \
+                 upgrade --finish"
                     .to_owned(),
             );
         }

@@ -268,7 +268,8 @@ impl MarathonImporter {
                 if let Some((published, mode)) = published
                     && let Err(why) = service.publish("", published, number, protocol, mode)
                 {
-                    let text = format!("port {published} is ignored: protocol: {why}");
+                    let text =
+                        format!("port {published} is ignored because of its protocol: {why}");
                     self.remarks.add(who, text);
                 }
             }

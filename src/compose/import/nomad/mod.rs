@@ -230,7 +230,7 @@ impl NomadImporter {
             None if spread.attribute.contains("unique") => {}
             None => {
                 let text = format!(
-                    "the spread over {} is ignored: spread over a node label instead",
+                    "the spread on attribute {} is ignored: use a node label instead",
                     spread.attribute
                 );
                 self.remarks.add(who, text);

@@ -45,8 +45,8 @@ fn convert_cron(spec: &str, who: &str, remarks: &mut ImportWarnings) -> String {
         && (day.contains(['L', 'l', 'W', 'w']) || weekday.contains(['L', 'l', '#']))
     {
         let text = format!(
-            "schedule {spec:?} uses L, W or #, which will be rejected on deploy: list the \
-                 days instead"
+            "schedule {spec:?} will be rejected on deploy because it uses L, W or #: list the days \
+             instead"
         );
         remarks.add(who, text);
     }

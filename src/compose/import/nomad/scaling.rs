@@ -51,8 +51,8 @@ impl NomadImporter {
         }
         let has_cores = group.tasks.iter().any(|task| *task.resources.cores > 0);
         if scale.cpu_percent > 0 && !has_cores {
-            let text = "scales on CPU usage as a percentage of one CPU: MHz are not imported; set \
-                 reservations.cpus to change the baseline";
+            let text = "scales on CPU usage as a percentage of one CPU, because reservations in \
+                MHz are not imported; set reservations.cpus to change the baseline";
             self.remarks.add(who, text);
         }
         // The number of replicas stays unset, because scaling by load sets it.
