@@ -20,8 +20,10 @@ pub(crate) async fn write_via_any_manager(
     deadline: Instant,
 ) -> Result<()> {
     if managers.is_empty() {
-        return Err(Error::unavailable("no other manager of the swarm is known")
-            .hint("join again with the address of a running manager"));
+        return Err(Error::unavailable(
+            "this node does not know of any other manager in the swarm",
+        )
+        .hint("join again with the address of a running manager"));
     }
     loop {
         let mut failures = Vec::new();
@@ -49,7 +51,7 @@ pub(crate) async fn fetch_node(
     node_id: &str,
     timeout: Duration,
 ) -> Result<Node> {
-    let mut last = Error::unavailable("no other manager of the swarm is known");
+    let mut last = Error::unavailable("this node does not know of any other manager in the swarm");
     for addr in managers {
         let asked = async {
             let mut client = dial_manager(addr, credentials).await?;

@@ -44,7 +44,7 @@ impl fmt::Display for HealthProblem {
         f.write_str(match self {
             Self::Unreachable => "it cannot be reached",
             Self::NoInboundConnections => "the other managers cannot connect to it",
-            Self::Silent => "it does not answer in time; its disk may hang",
+            Self::Silent => "it is not responding in time; its disk may be hung",
             Self::Behind => "it has not written the latest changes to its disk",
             Self::Learner => "it is joining and does not vote yet",
             Self::LostWrites => {

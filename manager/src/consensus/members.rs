@@ -324,7 +324,7 @@ impl ConsensusCore {
         }
         Err(Error::precondition(format!(
             "removing this manager would break the quorum: of the {} remaining managers, \
-             {healthy} can be reached and are healthy",
+             {healthy} are reachable and healthy",
             stay.len(),
         ))
         .hint(

@@ -38,7 +38,7 @@ pub(super) fn check_demotion(
     let name = resolve::node_name(node);
     Err(Error::precondition(format!(
         "can't remove member from the raft: this would result in a loss of quorum (of the other \
-         {} managers {healthy} can be reached and are healthy, {quorum} required)",
+         {} managers, {healthy} are reachable and healthy; {quorum} required)",
         voters.len() - 1
     ))
     .on(format!("node {name}"))

@@ -275,7 +275,7 @@ fn list_too_large_error(objects: usize, bytes: usize) -> Error {
     let (megabytes, most) = (bytes >> 20, ANSWER_BYTES_MAX >> 20);
     Error::new(
         Code::Exhausted,
-        format!("the list of {objects} objects is {megabytes} MB; the response limit is {most}"),
+        format!("the list of {objects} objects is {megabytes} MB; the response limit is {most} MB"),
     )
     .hint("filter the list, for example by label or by part of the name")
 }

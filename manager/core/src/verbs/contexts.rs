@@ -126,8 +126,8 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     }
     let warnings = match revoked {
         0 => vec![format!(
-            "no record of context {name}; any certificates issued under that name before context \
-             roles existed are now refused"
+            "there is no record of context {name}; any certificates with that name that predate \
+             context roles will now be rejected"
         )],
         _ => Vec::new(),
     };

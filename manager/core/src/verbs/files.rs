@@ -114,7 +114,7 @@ fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
     }
     let (word, name) = (kind.word(), &old.name);
     Err(Error::precondition(format!(
-        "{word} {name} belongs to the stack {owner}, and cannot be overwritten for the stack {writer}"
+        "{word} {name} belongs to the stack {owner}, so the stack {writer} cannot overwrite it"
     ))
     .hint(format!(
         "remove it, or check who uses it and transfer it: skep stack adopt {writer} {word} {name}"
@@ -216,7 +216,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
     if let Some(service) = needed_for_rollback.first() {
         let names: Vec<&str> = needed_for_rollback.iter().map(String::as_str).collect();
         return Err(Error::precondition(format!(
-            "{word} '{name}' is needed to roll back the update in progress of these services: {}",
+            "{word} '{name}' is needed to roll back these services, which are still being \
+             updated: {}",
             names.join(", ")
         ))
         .on(about)
@@ -226,7 +227,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execute
         )));
     }
     let warning = |service: &String| {
-        format!("service {service} used {about} before its last update: it cannot be rolled back")
+        format!(
+            "service {service} used {about} before its last update, so that update \
+             cannot be rolled back"
+        )
     };
     let warnings = keepers.iter().map(warning).collect();
     let changes = removed.iter().map(|r| removal(kind, r.id())).collect();

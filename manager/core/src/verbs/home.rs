@@ -50,7 +50,8 @@ pub(super) fn unpin_slots_and_abandon_volumes(
         let home = home.ok().and_then(|at| service.homes.get(at));
         let Some(home) = home.filter(|_| !unbound.contains(slot)) else {
             let message = format!(
-                "slot {slot} is not bound to a node: it has no volume of its own, or none yet"
+                "slot {slot} is not bound to a node: it has no volume of its own, or the volume \
+                 has not been created yet"
             );
             return Err(Error::invalid(at, message).on(object).hint(format!(
                 "skep explain {} shows which tasks are waiting for a node",

@@ -38,7 +38,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "task.container.mounts",
         1_000,
-        "mounts in all containers",
+        "mounts across all containers",
         |s| sum_over_containers(s, |c| c.mounts.len()),
     ),
     ("task.container.hosts", 1_000, "entries", |s| {
@@ -47,7 +47,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "task.container.groups",
         1_000,
-        "groups in all containers",
+        "groups across all containers",
         |s| sum_over_containers(s, |c| c.groups.len()),
     ),
     (
@@ -122,7 +122,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "task.container.mounts",
         500_000,
-        "named volumes in all tasks",
+        "named volumes across all tasks",
         |s| {
             let mounts = sum_over_containers(s, |c| {
                 c.mounts.iter().filter(|m| is_tracked_volume(m)).count()

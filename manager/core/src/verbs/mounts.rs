@@ -120,7 +120,7 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     let shown = hosts.iter().take(WARNINGS_MAX);
     let copies: Vec<String> = shown.map(|host| format!("{host}/{name}")).collect();
     Err(Error::precondition(format!(
-        "volume {name} exists with {what}, which cannot be changed"
+        "volume {name} already exists with {what}, which cannot be changed"
     ))
     .at("task.container.mounts")
     .hint(format!(

@@ -19,8 +19,8 @@ pub(super) fn change_manager_addr(
     let object = format!("node {name}");
     let Some(manager) = &found.manager else {
         return Err(Error::precondition(
-            "this node is not a manager: workers need no address, because they connect to the \
-             managers",
+            "this node is not a manager: workers do not need an address, because they connect to \
+             the managers",
         )
         .at("addr")
         .on(object)

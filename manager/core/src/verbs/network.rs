@@ -84,7 +84,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
     let name = found.name();
     let about = format!("network {name}");
     let warning = |service: &String| {
-        format!("service {service} was on {about} before its last update: it cannot be rolled back")
+        format!(
+            "service {service} was on {about} before its last update, so that update \
+             cannot be rolled back"
+        )
     };
     let warnings = users.before.iter().map(warning).collect();
     if let Some(task) = live_task_on_network(context.world, found) {
@@ -154,7 +157,8 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
     if let Some(first) = users.fallen_back_on.first() {
         let all = joined(&users.fallen_back_on);
         return Err(Error::precondition(format!(
-            "network {name} is needed to roll back the update in progress of these services: {all}"
+            "network {name} is needed to roll back these services, which are still being updated: \
+             {all}"
         ))
         .on(about)
         .hint(format!(

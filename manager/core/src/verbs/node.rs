@@ -31,7 +31,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execute
     let mut others = context.world.nodes().filter(|node| node.id() != found.id());
     if let Some(other) = others.find(has_name).filter(|_| !spec.name.is_empty()) {
         let message = format!(
-            "name {} conflicts with an existing object: node {} has it",
+            "name {} conflicts with an existing object: node {} already uses that name",
             spec.name,
             other.id()
         );

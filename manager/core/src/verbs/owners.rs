@@ -113,8 +113,10 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
             volume.into()
         }
         _ => {
-            return Err(Error::invalid("kind", "cannot have an owner")
-                .hint("valid values: service, network, secret, config, volume"));
+            return Err(
+                Error::invalid("kind", "objects of this kind cannot belong to a stack")
+                    .hint("valid values: service, network, secret, config, volume"),
+            );
         }
     };
     let id = object.id().to_owned();

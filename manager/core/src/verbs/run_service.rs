@@ -35,8 +35,9 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
             ))
             .on(object)
             .hint(format!(
-                "wait for the run to finish, or end it: skep service update --force {name} restarts an \
-                 unscheduled job; for a scheduled job, set --concurrency to \"replace\" or \"allow\""
+                "wait for the run to finish, or end it: skep service update --force {name} \
+                 restarts a job that has no schedule; for a scheduled job, set --concurrency to \
+                 \"replace\" or \"allow\""
             )));
         }
         (Some(_), Concurrency::Replace) => job::abort_runs(&mut service, context.now),

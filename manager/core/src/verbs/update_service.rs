@@ -142,7 +142,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
     }
     let warnings = spec.scaling.iter().map(|scaling| {
         format!(
-            "the replicas of {} are autoscaled between {} and {}, so the count may change again \
+            "service {} is autoscaled between {} and {} replicas, so the count may change again \
              (--no-scale disables autoscaling)",
             found.name(),
             scaling.min,

@@ -149,8 +149,8 @@ fn check_lost_writes_recoverable(store: &Store) -> Result<()> {
     .hint(
         "keep a copy of the directory. Then restore a backup (`skep swarm leave --force`, `skep \
          swarm restore FILE`), or continue without the lost writes (`skep swarm init \
-         --force-new-cluster`). If the swarm does have other managers, force-leave it and join \
-         again instead",
+         --force-new-cluster`). If the swarm does have other managers, run `skep swarm leave \
+         --force` and join again instead",
     ))
 }
 

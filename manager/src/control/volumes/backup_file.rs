@@ -26,8 +26,9 @@ pub(super) async fn open_latest_backup(
     let file = world.volume(volume).and_then(|v| v.backup.as_ref());
     let file = file.filter(|file| !file.node_id.is_empty() && file.path.starts_with('/'));
     let file = file.ok_or_else(|| {
-        let text =
-            format!("no manager has written the latest backup of volume {volume} to a directory");
+        let text = format!(
+            "the latest backup of volume {volume} is not stored in a directory on any manager"
+        );
         Error::new(Code::NotFound, text)
     })?;
     let asked = ReadBackup {

@@ -205,7 +205,8 @@ pub(super) async fn connect_to_node(
         }
         Some(What::TryBackupDestination(_)) => {
             let text = "only managers may test the backup destination";
-            return Err(Error::permission(text).hint("`skep explain` shows their test results"));
+            return Err(Error::permission(text)
+                .hint("`skep explain` shows the results of the managers' tests"));
         }
         _ => {}
     }

@@ -100,7 +100,7 @@ fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
     let at = format!("{field}.swap_bytes");
     if let Some(bytes) = limits.swap_bytes {
         if !(-1..=MEMORY_BYTES_MAX).contains(&bytes) {
-            let message = format!("{bytes} is not between 0 and 1PiB, or -1 for no limit");
+            let message = format!("must be between 0 and 1PiB (or -1 for no limit), got {bytes}");
             return Err(Error::invalid(at, message));
         }
         if limits.memory_bytes == 0 {

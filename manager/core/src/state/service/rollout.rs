@@ -167,7 +167,7 @@ fn warn_about_start_first(
         warnings.push(if spec.is_global() {
             format!(
                 "{name}.order is start-first, but a node cannot bind host port {ports} twice: \
-                 every task of this global service is stopped before the new one starts"
+                 each task of this global service is stopped before its replacement starts"
             )
         } else {
             format!(

@@ -349,7 +349,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
         return Err(check::incompatible_field_error(
             &at,
             &format!("{field}.seccomp.mode"),
-            "requires mode custom",
+            "requires the custom seccomp mode",
         ));
     }
     check::check_max_count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
