@@ -288,7 +288,8 @@ const DEPENDENCY: ValueSchema = Keys(&[
     supported_key("required", &Bool),
     ignored_key(
         "restart",
-        "a service keeps running when its dependency is replaced; it only waits at its next start",
+        "a service keeps running when its dependency is replaced; it waits for the dependency \
+         only when it next starts",
     ),
 ]);
 
@@ -403,7 +404,8 @@ const EXTENDS: ValueSchema = ValueSchema::Whole(&Short(
     ]),
 ));
 
-const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
+const BY_HAND: &str = "docker build supports this option: build the image with it, then set the \
+     image key";
 
 const BUILD: ValueSchema = Short(
     |node, _| forms::wrap_in_mapping(node, "context"),

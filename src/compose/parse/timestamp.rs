@@ -19,7 +19,8 @@ pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> ParseResult<i64> 
     let ns = moment.and_then(|moment| i64::try_from(moment.as_nanosecond()).ok());
     ns.ok_or_else(|| {
         format!(
-            "{text:?} is not a time or a duration, such as 2026-01-02T15:04:05Z, 2026-01-02 or 10m"
+            "{text:?} is not a time or a duration; expected a value such as 2026-01-02T15:04:05Z, \
+             2026-01-02 or 10m"
         )
     })
 }

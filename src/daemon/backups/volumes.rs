@@ -152,8 +152,8 @@ async fn stream_volume_with_hooks(
     held.require_current_copy()?;
     let is_plain = held.volume.driver == "local" && held.volume.options.is_empty();
     if copy.settings.stop && !is_plain {
-        let text = "cannot back up the volume with its tasks stopped: it is mounted only while a \
-             container uses it";
+        let text = "cannot back up the volume while its tasks are stopped: it is only mounted \
+             when a container is using it";
         return Err(Error::precondition(text).hint("back it up without stopping its tasks"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());

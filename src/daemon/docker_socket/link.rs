@@ -145,9 +145,7 @@ impl DockerSocketSymlink {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
                 "{path} is not this node's Docker Engine socket ({configured})"
             ))
-            .hint(
-                "keep that socket and set DOCKER_HOST instead, or remove it if it is not in use",
-            )),
+            .hint("set DOCKER_HOST instead of linking, or remove that socket if nothing uses it")),
             _ => Ok(()),
         }
     }

@@ -78,7 +78,8 @@ pub(super) async fn start(
     {
         tracing::warn!(
             %error,
-            "cannot open the Docker API socket for tasks; they will reach the engine, not the swarm"
+            "cannot open the Docker API socket for tasks; their requests will go to the local \
+             engine instead of the swarm"
         );
     }
     stand_ins.reconcile().await;

@@ -273,8 +273,8 @@ impl ImportPlan {
         let mut subnets = Vec::new();
         for subnet in network.ipam.config.into_iter().map(Subnet::from) {
             if is_from_default_pool(&subnet.subnet) {
-                let text = "gets a subnet from this swarm's pool, because its old one came from the \
-                     Docker Swarm's pool";
+                let text = "gets a new subnet from this swarm's address pool, because its old \
+                     subnet was allocated from the Docker Swarm's pool";
                 self.remarks.add(&who, text);
                 continue;
             }

@@ -220,8 +220,8 @@ fn find_volume_node<'a>(
     let host = str_at_pointer(old, "/Description/Hostname");
     if has_placeholder(used.mount, &[".Service.ID"]) {
         return Err(format!(
-            "volume {name} on {host} is named after the service id, which will change; use \
-             the literal name in the mount"
+            "volume {name} on {host} is named after the service id, which will change; put the \
+             volume's current name in the mount instead of the template"
         ));
     }
     let (slot, replicas) = (task_slot(used.task), used.spec.replicas());
@@ -230,8 +230,8 @@ fn find_volume_node<'a>(
         && (1..slot).contains(&replicas)
     {
         return Err(format!(
-            "volume {name} on {host} belongs to slot {slot}, but the service only has slots 1 \
-             to {replicas} here"
+            "volume {name} on {host} belongs to slot {slot}, but the service only has slots 1 to \
+             {replicas} in this swarm"
         ));
     }
     node_on_same_host(old, nodes).ok_or_else(|| {

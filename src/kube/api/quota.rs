@@ -118,7 +118,7 @@ pub(super) async fn sync_quota_to_grant(
     let ignored: Vec<&str> = ignored.map(|(key, ..)| key).collect();
     if !ignored.is_empty() {
         warnings.push(format!(
-            "{KIND} {name}: only pods, CPU and memory are limited, not {}",
+            "{KIND} {name}: only limits on pods, CPU and memory are enforced; ignoring {}",
             ignored.join(", ")
         ));
     }

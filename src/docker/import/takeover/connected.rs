@@ -77,7 +77,9 @@ pub fn check_links_to_remaining_services(
             other.name, own.name
         );
         if other.activity == ServiceActivity::Dormant {
-            found.warnings.push(format!("{message}; it is not running"));
+            found
+                .warnings
+                .push(format!("{message}; the service left behind is not running"));
         } else if writer.is_some() {
             found.add_blocking_error(message, &hint);
         } else {

@@ -260,7 +260,7 @@ impl<'a> TakeoverPlan<'a> {
         if service.activity == ServiceActivity::Active && service.record.running_count() == 0 {
             self.findings.warnings.push(format!(
                 "service {name} has no running task in the Docker Swarm, so it will be started \
-                 without being verified"
+                 but not verified"
             ));
         }
     }

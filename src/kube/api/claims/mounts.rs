@@ -164,8 +164,8 @@ impl NamespaceClaims<'_> {
                     mount.set_volume_kind(VolumeKind::Unspecified);
                 }
                 warnings.insert(format!(
-                    "claim {} holds different data on several nodes: create a new claim to share \
-                     data between pods",
+                    "claim {} holds different data on several nodes: create a new claim if the \
+                     pods should share the same data",
                     owner.name()
                 ));
             } else if is_local && !is_global && mount.volume_kind() == VolumeKind::Unspecified {
@@ -181,8 +181,8 @@ impl NamespaceClaims<'_> {
         let mut all = Vec::new();
         if let Some(other) = self.bindings.conflicting_owner(owner, source) {
             all.push(format!(
-                "claim {name} shares the volume {source} with {}, because an earlier version gave \
-                 both the same name: use a new claim to separate them",
+                "claim {name} shares the volume {source} with {}, because an earlier Skep version \
+                 gave their volumes the same name: use a new claim to separate them",
                 other.name()
             ));
         }
@@ -203,7 +203,7 @@ impl NamespaceClaims<'_> {
         {
             all.push(format!(
                 "the claims {name}-N belong to the StatefulSet {set}: this StatefulSet gets \
-                 separate volumes, which only skep volume ls shows"
+                 separate volumes, which appear only in skep volume ls"
             ));
         }
         all

@@ -101,7 +101,7 @@ fn fill_claim_status(claim: &mut Value, claims: &NamespaceClaims<'_>, state: &Sw
         let (name, host) = (&volume.name, &copy.hostname);
         Some(format!(
             "volume {name} was on {host}, which {why}: run skep volume recover {name} to restore \
-             its backup, or skep volume abandon {name} to start empty"
+             its backup, or skep volume abandon {name} to start with an empty volume"
         ))
     });
     let (phase, problem) = match lost {

@@ -54,8 +54,8 @@ impl Writer<'_> {
         record.volumes = claims.bindings.recorded_volume_sources(&owner);
         if claims.is_terminating(name) {
             self.warnings.push(format!(
-                "claim {name} is pending: pods still use a deleted claim with this name, whose \
-                 data is deleted once they terminate"
+                "claim {name} is pending: pods still use a deleted claim with this name; the old \
+                 data will be removed once they terminate"
             ));
         }
         if !self.is_dry_run {
@@ -187,8 +187,8 @@ impl Writer<'_> {
         if claims.volumes.is_active(name) {
             let other = other.name();
             self.warnings.push(format!(
-                "volume {name} is not deleted, because an earlier version also bound it to the \
-                 claim {other}"
+                "volume {name} is not deleted, because an earlier Skep version also bound it to \
+                 the claim {other}"
             ));
         }
         Ok(())

@@ -56,8 +56,8 @@ async fn drain_node(
             _ if is_dry_run => {}
             Availability::Drain => {}
             Availability::Active => {
-                let why =
-                    "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
+                let why = "only tasks on a cordoned node can be evicted: use kubectl drain, which \
+                     cordons the node first";
                 return Err(target.invalid_field_error("", why));
             }
             Availability::Pause => {

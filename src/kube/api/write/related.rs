@@ -37,8 +37,8 @@ fn unsupported_feature_warning(object: &Value) -> Option<&'static str> {
              publish its port, or make the Service a NodePort"
         }
         "NetworkPolicy" => {
-            "network policies are not enforced: services can reach each other on shared networks, \
-             that is, within their namespace"
+            "network policies are not enforced: services in the same namespace share a network \
+             and can reach each other"
         }
         "RoleBinding" | "ClusterRoleBinding" => {
             "it grants no permissions: containers cannot access this API, and a user's role comes \
@@ -55,8 +55,8 @@ fn unsupported_feature_warning(object: &Value) -> Option<&'static str> {
              update --with-registry-auth"
         }
         "PersistentVolumeClaim" => {
-            "its size, class and access modes have no effect: it is a volume on the node of its \
-             first pod"
+            "its size, class and access modes have no effect: it becomes a volume on the node \
+             where its first pod runs"
         }
         _ => return None,
     })
