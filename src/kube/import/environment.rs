@@ -202,7 +202,7 @@ impl Importer {
             let Some(contents) = self.data_objects.get(kind, &named.name) else {
                 if !*named.optional {
                     let text = format!(
-                        "{} {} is not in the file: add its values to environment",
+                        "{} {} is not in the file: add its values to the service's environment",
                         kind.kind_name(),
                         named.name
                     );

@@ -268,8 +268,8 @@ impl Importer {
             format!("this Helm hook is ignored: it runs at {when}, not on deploy")
         } else {
             format!(
-                "this Helm hook runs at {when}, but will now run when the stack is deployed; \
-                 add depends_on to services that must wait for it"
+                "this Helm hook runs at {when} in Helm, but Skep runs it when the stack is \
+                 deployed; add depends_on to services that must wait for it"
             )
         };
         self.remarks.add(who, text);

@@ -98,7 +98,8 @@ impl Importer {
             let own = self.convert_container(&context, container, &key, shared.clone())?;
             self.publish_host_ports(&context, container, &mut service);
             if own.gpus.is_some() {
-                let why = "resources nvidia.com/gpu can only be set for the pod's first container";
+                let why =
+                    "the nvidia.com/gpu resource can only be set on the pod's first container";
                 self.report_invalid_value(who, format!("container {}: {why}", container.name));
             }
             let (kind, rank) = if is_init {

@@ -167,7 +167,8 @@ impl Importer {
         match self.port_mappings.get(&place) {
             Some(known) if *known != rule => {
                 let text = format!(
-                    "port {wanted} is already mapped by another Service, whose mapping is kept: {known}"
+                    "port {wanted} is already mapped by another Service: keeping the mapping \
+                     {known}"
                 );
                 self.remarks.add(who, text);
             }

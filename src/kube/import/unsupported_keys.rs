@@ -45,7 +45,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKeyRule] = &[
     },
     ignore_key_with_warning(
         "activeDeadlineSeconds",
-        "jobs have no deadline: make the program time out itself",
+        "jobs have no deadline: set a timeout in the program itself",
     ),
     ignore_key_with_warning(
         "ttlSecondsAfterFinished",

@@ -161,7 +161,7 @@ impl Importer {
         let (space, bindings) = self.namespace_and_claim_bindings(&context.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
             let why = format!("the claims {}-N belong to other workloads", owner.name());
-            Error::invalid(context.who, why).hint("rename its volumeClaimTemplates")
+            Error::invalid(context.who, why).hint("rename this workload's volumeClaimTemplates")
         })?;
         let is_of_pod = match owner {
             VolumeOwner::Claim(name) => bindings.template_for_claim(name).is_some(),
@@ -375,7 +375,7 @@ impl Importer {
         let Some(contents) = self.data_objects.get(kind, name) else {
             if !*of.optional {
                 let text = format!(
-                    "{} {name} is not in the file: its files at {} are missing",
+                    "{} {name} is not in the file: nothing from it is mounted at {}",
                     kind.kind_name(),
                     mount.mount_path
                 );

@@ -133,7 +133,7 @@ fn merge_items(
         same.changes += 1;
         if same.changes > SAME_MAX {
             return Err(PatchError(format!(
-                "{name}: more than {SAME_MAX} items have the {key} {value}"
+                "{name}: more than {SAME_MAX} items have the same {key} ({value})"
             )));
         }
         if change.get("$patch").and_then(Value::as_str) == Some("delete") {

@@ -151,9 +151,9 @@ impl DockerRuntime {
             return Ok(());
         }
         Err(RuntimeError::Refused(format!(
-            "no node has the image that the service is pinned to ({id}), and {name} is a \
-             different image in the registry; update the service with --image {name} to use that \
-             one"
+            "no node has the image that the service is pinned to ({id}), and the registry has a \
+             different image under {name}; to use the registry's image, update the service with \
+             --image {name}"
         )))
     }
 

@@ -101,7 +101,8 @@ pub async fn prepare_subpath_mounts(
         };
         let volume = create_volume(client, mount).await?;
         let Some(subpath) = Subpath::for_volume(&volume, path, assignment, index) else {
-            let what = format!("volume-subpath of {name}, which has a driver or options,");
+            let what =
+                format!("using volume-subpath on {name} (a volume with a driver or options)");
             engine.require_version(API_1_45, &what)?;
             continue;
         };

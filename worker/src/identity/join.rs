@@ -155,9 +155,9 @@ async fn fetch_root_certificate(
             "remote CA does not match fingerprint. Expected: {digest}, got: {got}"
         ))
         .hint(
-            "the address belongs to another swarm, or the token predates a root CA rotation: on a \
-             manager, `skep swarm join-token worker` (or `manager`) prints the right command; if \
-             your token matches it, another server is responding at this address",
+            "the address belongs to another swarm, or the token predates a root CA rotation: run \
+             `skep swarm join-token worker` (or `manager`) on a manager to get the current token; \
+             if it is the one you used, another server is responding at this address",
         ));
     }
     Ok(root_pem)

@@ -337,9 +337,9 @@ impl ImageDistributor {
             match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
                 Ok(Ok(answer)) => return Some(answer.into_inner()),
                 Ok(Err(error)) => {
-                    tracing::debug!(%addr, %error, "cannot ask a manager about images")
+                    tracing::debug!(%addr, %error, "an image request to a manager failed")
                 }
-                Err(_) => tracing::debug!(%addr, "timed out asking a manager about images"),
+                Err(_) => tracing::debug!(%addr, "an image request to a manager timed out"),
             }
         }
         None

@@ -170,10 +170,10 @@ async fn wait_for_external_change(notices: Option<&NetlinkChangeMonitor>) -> std
 pub async fn tear_down_networks(bridges: &BridgeNetworks, folder: &Path) {
     wireguard::delete_keys(folder);
     if let Err(error) = bridges.remove_all_networks().await {
-        tracing::warn!(%error, "cannot remove all networks from the engine");
+        tracing::warn!(%error, "failed to remove some networks from the engine");
     }
     if let Err(error) = kernel::remove_rules_routes_and_devices().await {
-        tracing::warn!(%error, "cannot remove all network rules from this host's kernel");
+        tracing::warn!(%error, "failed to remove some network rules from this host's kernel");
     }
 }
 

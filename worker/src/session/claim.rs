@@ -11,9 +11,10 @@ use crate::runtime::Runtime;
 use crate::store::KnownManagers;
 
 /// Error of a host that was refused.
-pub(super) const DUPLICATE: &str = "another host has the same identity (a cloned machine, for example) and holds this node's \
-     session, so this host runs no tasks. To make it a separate node: skep swarm leave, then join \
-     again. To use it instead of the other host: stop the daemon there, then restart it here";
+pub(super) const DUPLICATE: &str = "another host has the same identity (a cloned machine, for \
+     example) and holds this node's session, so this host runs no tasks. To make this host a \
+     separate node, run skep swarm leave, then join again. To replace the other host, stop its \
+     daemon, then restart the daemon here";
 
 /// Identity and history of this process, as leaders are told.
 #[derive(Debug)]

@@ -69,7 +69,8 @@ pub async fn handle_request(
     what: What,
 ) -> Result<ContainerStreams> {
     let peers = || {
-        let text = "this node accepts no connections from other nodes: see skep daemon --peer-port";
+        let text =
+            "this node does not accept connections from other nodes: see skep daemon --peer-port";
         peers.ok_or_else(|| RuntimeError::Refused(text.to_owned()))
     };
     match what {

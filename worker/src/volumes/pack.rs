@@ -108,7 +108,7 @@ fn is_file_gone(error: &io::Error) -> bool {
 /// Returns the error for a path that is too long, of which `first` is the beginning.
 fn path_too_long_error(first: &OsStr, bytes_max: usize) -> io::Error {
     let text = format!(
-        "{}: contains a path longer than {bytes_max} bytes, which could not be unpacked: move or \
+        "{}: contains a path longer than {bytes_max} bytes, which is too long to unpack: move or \
          remove the deeply nested files",
         Path::new(first).display()
     );

@@ -311,7 +311,7 @@ async fn pin_image(
     let is_pinned = container.image.contains('@');
     if is_forced && found.pinned.is_empty() && (is_pinned || !found.was_found()) {
         return Some(format!(
-            "cannot resolve image {reference} again: the tasks start with their previous image"
+            "cannot re-resolve image {reference}: the tasks will start with their previous image"
         ));
     }
     if !found.was_found() {

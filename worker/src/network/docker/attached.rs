@@ -148,7 +148,7 @@ impl BridgeNetworks {
         let fault = is_rootless.then(|| rootless_engine_error(&self.client));
         self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.recreate_outdated_networks().await {
-            tracing::warn!(%error, "cannot update all outdated Docker networks; retrying");
+            tracing::warn!(%error, "failed to update some outdated Docker networks; retrying");
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
         let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);

@@ -36,7 +36,7 @@ pub fn unsupported_reason(network: &HostNetwork, encryption: &Encryption) -> Opt
     let why = &encryption.error;
     (network.encrypted && !why.is_empty()).then(|| {
         let name = &network.name;
-        format!("network {name} is encrypted, which this host does not support: {why}")
+        format!("network {name} is encrypted, but this host does not support encryption: {why}")
     })
 }
 
