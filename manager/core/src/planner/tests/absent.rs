@@ -63,7 +63,7 @@ fn long_down_worker_is_removed_with_a_reason() {
     let said = watch(&mut lab, NOTE_EVERY_NS);
     assert!(
         said.starts_with(
-            "n3 removed: it was down for 2 h, and this swarm removes workers after 2 h"
+            "n3 removed: it was down for 2 h, and workers are removed after being down for 2 h"
         ),
         "{said}"
     );
@@ -149,7 +149,7 @@ fn node_with_sole_volume_copy_is_not_removed() {
     let notes = explain(&lab.world, &home, lab.now).unwrap().notes;
     assert_eq!(
         notes[1],
-        "the node is not removed automatically, because it has the only volumes of db.1"
+        "the node is not removed automatically, because it has the only copy of the volumes of db.1"
     );
     assert!(notes[2].contains("--reset-home 1 db"), "{notes:?}");
     lab.remove(Kind::Service, "db");

@@ -96,7 +96,7 @@ fn ended_tasks_and_unresponsive_nodes_are_explained() {
         [
             "job.1: is complete and will not be restarted: restart condition none".to_owned(),
             format!(
-                "{node} lost its connection 2.0 s ago: its tasks are left alone until it is back or down"
+                "{node} lost its connection 2.0 s ago: its tasks are left alone until it reconnects or is marked down"
             ),
         ]
     );
