@@ -103,11 +103,11 @@ pub(super) fn add_task_info_to_responses(
         hostname: hostname.to_owned(),
         tty: false,
     };
-    add_target_info_to_responses(responses, names, object)
+    add_task_names_to_responses(responses, names, object)
 }
 
 /// Adds `names` to the first response, and turns a refusal into an error about `object`.
-fn add_target_info_to_responses(
+fn add_task_names_to_responses(
     responses: ContainerResponses,
     names: Reached,
     object: String,
@@ -143,7 +143,7 @@ pub(super) fn add_node_info_to_responses(
         hostname: name.to_owned(),
         ..Reached::default()
     };
-    add_target_info_to_responses(responses, names, format!("node {name}"))
+    add_task_names_to_responses(responses, names, format!("node {name}"))
 }
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's

@@ -170,7 +170,7 @@ impl MethodMemoryBudget {
         if self.is_write {
             self.respond_to_write_call(service, request).await
         } else {
-            self.respond_to_read_call(service, request).await
+            self.call_with_response_budget(service, request).await
         }
     }
 
@@ -194,7 +194,11 @@ impl MethodMemoryBudget {
         self.attach_permit(response, needed.unwrap_or(permit))
     }
 
-    async fn respond_to_read_call<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
+    async fn call_with_response_budget<S>(
+        self,
+        mut service: S,
+        request: Request<Body>,
+    ) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {

@@ -83,7 +83,7 @@ pub(super) enum MountOptionsKind {
 
 impl Mount {
     /// Returns the objects that are present, but empty.
-    pub(super) fn empty_option_kinds(&self) -> impl Iterator<Item = MountOptionsKind> {
+    pub(super) fn present_but_empty_options(&self) -> impl Iterator<Item = MountOptionsKind> {
         let volume = self.volume_options.as_ref();
         let driver = volume.and_then(|volume| volume.driver_config.as_ref());
         let tmpfs = self.tmpfs_options.as_ref();

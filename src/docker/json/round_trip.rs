@@ -44,7 +44,7 @@ impl RoundTripHints {
         }
         let mounts = task.container_spec.iter().flat_map(|c| &c.mounts);
         let empty_options = mounts.flat_map(|mount| {
-            let all = mount.empty_option_kinds();
+            let all = mount.present_but_empty_options();
             all.map(move |options| (mount.target.clone(), options))
         });
         Self {

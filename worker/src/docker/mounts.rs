@@ -39,7 +39,7 @@ pub fn convert_mounts(
                 all.binds.push(one.into_legacy_bind(&at, engine, spec)?);
             }
             MountType::Bind => all.mounts.push(one.into_bind(&at, engine, spec)?),
-            MountType::Volume => all.mounts.push(one.into_volume(context, &at, spec)?),
+            MountType::Volume => all.mounts.push(one.into_volume_mount(context, &at, spec)?),
             MountType::Tmpfs if spec.tmpfs_options.is_empty() => {
                 all.mounts.push(one.into_tmpfs(spec))
             }
@@ -139,7 +139,7 @@ impl MountPaths {
         })
     }
 
-    fn into_volume(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
+    fn into_volume_mount(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
         let filled = |what: &str, values: &std::collections::BTreeMap<String, String>| {
             let mut all = HashMap::new();
             for (key, value) in values {

@@ -111,7 +111,7 @@ impl SlotLockTarget {
                 "service {} is a job: its tasks exit on their own",
                 service.name()
             ))
-            .hint("copy the job's volumes between runs"));
+            .hint("copy the job's volumes while it is not running"));
         }
         if context.world.tasks_in_slot(&self.key).next().is_none() {
             return Err(Error::not_found("task", &self.name));
