@@ -275,7 +275,7 @@ mod tests {
         let patched = |changes| strategic_merge("Service", &mut json!({}), &patch(changes));
         assert_eq!(patched(SAME_MAX), Ok(()));
         let refused = patched(SAME_MAX + 1).unwrap_err();
-        assert!(refused.0.contains("the port 53"), "{refused}");
+        assert!(refused.0.contains("the same port (53)"), "{refused}");
     }
 
     #[test]
