@@ -180,13 +180,25 @@ impl Pair {
                 Step::OwnRestart => self.own(&["restart"]),
                 _ => assert_eq!(self.skep.update(SERVICE, query, edit), status, "{history}"),
             }
-            self.same(&history, |api| updated(api, SERVICE));
+            self.same(&history, |api| self.read_updated(api, SERVICE));
         }
         let with_defaults = format!("{SERVICE}?insertDefaults=true");
-        self.same(&history, |api| updated(api, &with_defaults));
+        self.same(&history, |api| self.read_updated(api, &with_defaults));
         for api in self.both() {
             assert_eq!(api.send("DELETE", SERVICE, &Value::Null).0, 200);
         }
+    }
+
+    /// Reads a service that has no tasks and was updated.
+    fn read_updated(&self, api: &Api, path: &str) -> Value {
+        let mut service = updated(api, path);
+        // Only a rollback gives it an update status. If two of Docker Swarm's updaters complete that,
+        // the second one finds no rollback in progress, and records an update.
+        if std::ptr::eq(api, &self.swarm) && service["UpdateStatus"]["State"] == "completed" {
+            service["UpdateStatus"]["State"] = json!("rollback_completed");
+            service["UpdateStatus"]["Message"] = json!("rollback completed");
+        }
+        service
     }
 
     /// Changes the generated service with Skep's own client.
