@@ -94,7 +94,8 @@ pub async fn print_dry_run(
     outcome.into_result()
 }
 
-/// Requests a dry run of `verb`.
+/// Requests a dry run of `verb`. Sets the exit status itself, for callers that report the error and
+/// continue with the next service.
 pub async fn request_plan(client: &Client, verb: Verb) -> Result<PlanResponse, CommandError> {
     let plan = client.dry_run_write(verb).await;
     plan.map_err(|error| CommandError::new(Exit::NotPlanned, error))
